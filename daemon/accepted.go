@@ -21,9 +21,9 @@ import (
 // acceptedMode is the file mode of the saved copy. nginx's user can read the copy through the directory's group, but cannot write it.
 const acceptedMode = 0o640
 
-// saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start,
-// that copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because it should exit
-// on a mistake.
+// saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start, that
+// copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because such a daemon should exit on a
+// mistake instead of falling back.
 func (rl *reloader) saveAcceptedConfig(c config.Config) {
 	// External means that nginx has its own service. systemd sets NOTIFY_SOCKET if it has started the daemon.
 	managesNginx := rl.env.config.Proxy.Mode != config.External
@@ -45,7 +45,7 @@ func (rl *reloader) copyConfigFile(c config.Config) error {
 	if err != nil {
 		return err
 	}
-	// Testing c with nginx took a while, and the file may have been edited meanwhile.
+	// Testing c with nginx took a while, and the file may have been edited meanwhile. Save it only if it still yields c.
 	if onDisk, err := rl.load(); err != nil || len(c.Changes(onDisk)) > 0 {
 		return errors.New("the file has changed since it was loaded: run `headgate reload`")
 	}

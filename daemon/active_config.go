@@ -42,7 +42,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	active := &activeConfig{
 		config: c, options: routing.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
 	}
-	// A private gateway is the temporary gateway of a command such as `headgate explain`. It listens only on Unix sockets.
+	// A private layout listens only on Unix sockets. It is for the temporary gateway of a command such as `headgate explain`.
 	active.layout.Private = ct.env.isTemporary
 	active.layout.Includes = includeFiles.Files
 	if ct.env.opensListeners { // `headgate plugin test` needs real ports on its temporary gateway.
@@ -52,7 +52,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	}
 	active.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.
 	active.options.Firewall = assemble.Firewall(c, active.layout)
-	// If no country table is available, record the reason for the policies that match on countries.
+	// If no country table is available, record the reason, which the policies that match on countries will report.
 	if fault := ct.geoip.Fault(); fault != nil && !ct.geoip.Ready() {
 		active.options.WhyNoCountryLookup = "geoipDatabase cannot be used: " + fault.Error()
 	}

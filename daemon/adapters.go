@@ -37,12 +37,12 @@ type loopBuilder struct {
 	timer          *symptoms.BuildTimer // detects slow builds for the health report
 	log            *slog.Logger
 
-	options compose.Options
+	options compose.Options // the options with which a new Builder is made after a panic
 	// unfinished stays set if a build panics. The caches of the Builder are then only partly updated.
 	unfinished bool
 }
 
-// withOptions returns a builder with new options. It keeps the last valid version of each object.
+// withOptions returns a copy of b with a new Builder for the options o. The new Builder inherits the last good version of each object.
 func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 	next := *b
 	next.Builder = b.WithOptions(o)
@@ -62,7 +62,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 		b.ForbidBackendAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
 	if b.kernel != nil {
-		// Tell the builder which ports the hosts can serve with direct server return.
+		// Tell the builder which ports the hosts can serve with direct server return. The client of the VIP process has these verdicts.
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	b.timer.Start(time.Now())
@@ -87,9 +87,9 @@ func (dp *dataPlane) validator() nginxValidator {
 	return nginxValidator{Client: dp.control, env: dp.env, process: dp.proxy}
 }
 
-// A private gateway is a temporary gateway for a command such as `headgate explain`, and must not use the configured ports.
-// So `nginx -t` briefly binds loopback ports from privateTestPort upwards instead. They are above the ephemeral range, and `nginx -t`
-// ignores a port that is in use.
+// privateTestPort is the first port that `nginx -t` binds in a private gateway, which is the temporary gateway of a command such as
+// `headgate explain`. Such a gateway must not use the configured ports, so the test briefly binds loopback ports from here upwards instead.
+// They are above the ephemeral range, and `nginx -t` ignores a port that is in use.
 const privateTestPort = 61080
 
 // TestSettings tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
@@ -97,7 +97,7 @@ func (v nginxValidator) TestSettings(ctx context.Context, m *model.Model) (map[s
 	active := v.env.active.Load()
 	layout := active.layout
 	candidate := *m
-	// Render the public server blocks even in a private gateway, because they contain the settings to test.
+	// A private layout leaves out the public server blocks. Render them even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
 	if v.env.isTemporary {

@@ -101,7 +101,7 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		// The VIP process, which manages the virtual IPs, asks whether a Gateway is applied here, and how healthy this host is.
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
-		// like the API's /peers, but without pagination
+		// This lists the endpoints like the API's /peers, but without pagination.
 		"GET /v1/peers": backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams),
 	}
 	maps.Copy(routes, srv.components.all.Routes())

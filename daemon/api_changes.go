@@ -73,7 +73,7 @@ func (srv *apiServer) changeOperations() []api.Operation {
 				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
-			return srv.logLevel(ctx, in, "")
+			return srv.logLevel(ctx, in, "") // "" only reads the level
 		}),
 		api.Write("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.",
 			func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
@@ -121,18 +121,20 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Accept this host's view of the cluster for the whole group of hosts.
 func (srv *apiServer) accept() (result admin.Acceptance, err error) {
+	// syncer.acceptLosses makes the loss guard apply the deletions. Since is the time from which they were held back, or zero if there were
+	// none.
 	report := srv.syncer.acceptLosses()
-	// Since is the time from which deletions were held back. It is zero if there were none.
 	if !report.Since.IsZero() {
-		// The routes will now disappear. Do not report that as a new loss.
+		// The routes will disappear in a moment. symptoms.acceptLosses suppresses the warning about a loss for the grace period.
 		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(report)}, nil
 	}
-	result.Endpoints = srv.components.quarantine.Accept()
+	result.Endpoints = srv.components.quarantine.Accept() // the number of released endpoints
 	if result.Endpoints > 0 {
 		return result, nil
 	}
 	result.Dismissed = srv.reporter.symptoms.acceptLosses(0) // no grace period, because no further deletions are expected
+	// The monitor compares this host's view of the cluster with the views of the other hosts.
 	if monitor := srv.components.servedState; monitor != nil && !result.Dismissed {
 		result.Group, err = monitor.Accept()
 	}

@@ -24,7 +24,8 @@ func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
-				// Add the recently failed requests. Normalized prepares the status for JSON, for example by replacing nil lists.
+				// withFailures gets the status from its second argument, and adds the recently failed requests. Normalized prepares the result for
+				// JSON, for example by replacing nil lists.
 				return srv.reporter.withFailures(ctx, srv.reporter.status).Normalized(), nil
 			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
@@ -50,7 +51,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 				return status, withStatus(http.StatusServiceUnavailable, err)
 			}),
 		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
-		// A Poll is an event for subscribers, whose value the server reads at this interval.
+		// api.Poll defines an event to which clients can subscribe. The server gets its value by calling the function twice a second.
 		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2,
 			func(context.Context) (admin.Revision, error) {
 				s := srv.syncer.loop.Status()
@@ -88,6 +89,7 @@ type peersPage struct {
 }
 
 func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
+	// endpointViews fetches the state of endpoints from nginx, and upstreams lists the upstreams of the last build.
 	list, err := backends.ListAll(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
 	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items

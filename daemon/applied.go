@@ -36,12 +36,12 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 
 		// The state of nginx.
 		Revision:        inNginx.Revision,
-		Known:           inNginx.Known, // false if the daemon does not know what nginx holds
-		Config:          inNginx.Config,
-		LuaBuild:        inNginx.LuaBuild,
-		Schema:          inNginx.Schema,
-		StateBytes:      inNginx.StateBytes,
-		MemoryRefused:   inNginx.DictWasFull,
+		Known:           inNginx.Known,                         // false if the daemon does not know what nginx holds
+		Config:          inNginx.Config,                        // the metadata of nginx.conf
+		LuaBuild:        inNginx.LuaBuild,                      // identifies the Lua code that nginx runs
+		Schema:          inNginx.Schema,                        // the format version of the pushed objects
+		StateBytes:      inNginx.StateBytes,                    // the size of the shared dict for the pushed objects
+		MemoryRefused:   inNginx.DictWasFull,                   // the last push did not fit into that dict
 		Pointers:        inNginx.Pointers,                      // the content hash of each object, by name
 		BodySizesByHash: inNginx.Bodies,                        // the size of each object, by hash
 		Identities:      diff.Identities(loopState.Identities), // TLS settings for backends

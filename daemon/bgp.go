@@ -18,12 +18,12 @@ import (
 // The VIP process, which runs BGP, only makes that choice when it starts.
 const advertisementsKey = "bgp.advertisements"
 
-// markBGPKeysForRestart changes the report of a reload, so that all changed bgp.* keys need a restart of the VIP process.
-// That process applies either all BGP changes or none.
+// markBGPKeysForRestart changes the report of a reload, so that all changed bgp.* keys need a restart of the VIP process. It marks all of
+// them, because that process applies either all BGP changes or none.
 func markBGPKeysForRestart(r *admin.Reconfiguration) {
 	isBGP := func(key string) bool { return strings.HasPrefix(key, "bgp.") }
-	// Move the keys from the list of settings that a reload applies to the list that needs a restart.
-	// advertisementsKey is always listed, so that the report names at least one key.
+	// Move the keys from r.Reload, the settings that a reload applies, to r.RestartVIP, the settings that need a restart. Always add
+	// advertisementsKey, so that the report names at least one key.
 	for _, key := range slices.Concat(r.Reload, []string{advertisementsKey}) {
 		if isBGP(key) && !slices.Contains(r.RestartVIP, key) {
 			r.RestartVIP = append(r.RestartVIP, key)
@@ -38,7 +38,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	if dp.env.isTemporary { // The temporary gateway of a command has no VIP process.
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
+	ctx, cancel := context.WithTimeout(ctx, kernelTimeout) // the timeout for requests to the VIP process
 	defer cancel()
 	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{}) // The command takes no arguments.
 	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
@@ -56,8 +56,8 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 // passwordDigests maps each BGP password file to a hash of its content, so that a reload can detect changes without storing passwords.
 type passwordDigests map[string][sha256.Size]byte
 
-// hashBGPPasswordFiles hashes the password file of each BGP peer. It skips unreadable files.
-// The VIP process reports them, and keeps the affected sessions.
+// hashBGPPasswordFiles hashes the password file of each BGP peer. It skips unreadable files, because the VIP process reports those, and
+// keeps the affected sessions.
 func hashBGPPasswordFiles(c config.Config) *passwordDigests {
 	digests := passwordDigests{}
 	for _, peer := range c.BGP.Peers {

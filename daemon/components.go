@@ -37,12 +37,13 @@ type components struct {
 	servesACME bool
 }
 
-// newComponents creates all features. A feature can add objects on top of the cluster's objects, and later features in the list win.
-// For example, a plugin that was installed with `headgate apply` replaces a plugin of the same name from the plugin folder.
+// newComponents creates all features. A feature can add objects on top of the cluster's objects. If two features add the same object, the
+// later one in the list wins. For example, a plugin that was installed with `headgate apply` replaces a plugin of the same name from the
+// plugin folder.
 //
-// The syncer (the reconcile loop) depends on the features, so it is created later. They must not call getSyncer before they are started.
+// The syncer (the reconcile loop) depends on the features, so it is created later. A feature must not call getSyncer before it is started.
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
-	// The functions named ...Access collect the parts of the daemon that a feature needs besides host.
+	// homeDependencies, servedStateAccess and quarantineAccess collect the parts of the daemon that a feature needs besides host.
 	clustersComponent, clusterManager := clusters.Component(host)
 	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)

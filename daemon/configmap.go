@@ -56,10 +56,11 @@ func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
 	return &out
 }
 
-// restore combines headgate.yaml with the last known values of the ConfigMap. includeFiles holds the administrator's custom nginx
-// directives. An activeConfig is a configuration together with the build options and the nginx layout that translate derives from it.
+// restore returns the configuration that results from headgate.yaml (file) and the last known values of the ConfigMap. includeFiles holds
+// the administrator's custom nginx directives.
 func (ct *configTranslator) restore(file config.Config, lastKnown configmap.Kept, includeFiles includedFiles) *activeConfig {
 	restored := configmap.Restore(file, lastKnown)
+	// translate derives the build options and the layout of nginx.conf from a configuration, and bundles all three as an activeConfig.
 	active := ct.translate(restored.Config, includeFiles)
 	active.configMap = configMapState{Result: restored, fileConfig: file}
 	return active
@@ -80,17 +81,19 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
 // It returns the snapshot to build from.
 //
-// A hook always compares with the configuration for which it was created. When it finds a change, it calls sy.configure, which gives
-// the loop the new configuration together with a new hook.
+// Each hook belongs to one configuration, active, and always compares the ConfigMap with that one. When the hook finds a change, it calls
+// sy.configure, which gives the loop the new configuration together with a new hook.
 func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
 	}
-	return func(ctx context.Context, c *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
+	return func(ctx context.Context, loopConfig *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 		last := active.configMap
-		inputs, wanted := configmap.Inputs(sy.env.config, s)
+		// inputs is the part of the snapshot that holds the relevant ConfigMaps.
+		inputs, configMapsToWatch := configmap.Inputs(sy.env.config, s)
 		if last.hasSameInputs(inputs) {
-			// If a reload fails, the loop goes back to its previous hook. Make sure that the rest of the daemon sees that configuration.
+			// active may not be the published configuration at this point: if nginx fails to reload with a newer one, the loop goes back to this
+			// hook. So publish active again for the rest of the daemon.
 			sy.env.active.Store(active)
 			// If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good version into the snapshot.
 			return last.Kept.ReplaceUnreadablePorts(s), nil
@@ -116,8 +119,8 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
 			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
 		}
-		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, configMapsToWatch: wanted}
-		sy.configure(c, &next, nextBuilder)
+		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, configMapsToWatch: configMapsToWatch}
+		sy.configure(loopConfig, &next, nextBuilder)
 		sy.env.active.Store(&next)
 		return result.Kept.ReplaceUnreadablePorts(s), nil
 	}
@@ -130,14 +133,14 @@ func changedKeys(from, to config.Config) []string {
 		names = append(names, k.Name)
 	}
 	for _, class := range to.IngressClasses {
-		classConfig := to.OfClass[class.Name]
+		classConfig := to.OfClass[class.Name] // nil if the class has no settings of its own
 		if classConfig == nil {
 			continue
 		}
 		// A class that had no settings of its own used the global settings.
 		previous := cmp.Or(from.OfClass[class.Name], &from)
 		for _, k := range previous.Changes(*classConfig) {
-			if config.PerClass(k.Name) {
+			if config.PerClass(k.Name) { // The setting can differ between classes.
 				names = append(names, k.Name+" of class "+class.Name)
 			}
 		}
@@ -147,7 +150,9 @@ func changedKeys(from, to config.Config) []string {
 
 // applyConfigMap merges the ConfigMaps in inputs with headgate.yaml, and has nginx validate regular expressions and TLS settings.
 func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeConfig, inputs *snapshot.Snapshot) configmap.Result {
+	// checkTLS runs nginx only if the ciphers or curves differ from the active ones.
 	checkTLS := configmap.VerifyTLS(active.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, active.layout) })
+	// Apply calls the function to validate the merged configuration. It replaces an invalid value with the last good one from Kept.
 	result := configmap.Apply(active.configMap.fileConfig, inputs, active.configMap.Kept, func(c config.Config) error {
 		return errors.Join(ct.verifyPatterns(ctx, c, active.configMap.fileConfig), checkTLS(c))
 	})
@@ -185,7 +190,8 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 	if len(regexes) == 0 {
 		return nil
 	}
-	// If nginx is not running, rely on the validation that the configuration has already passed.
+	// The error is ignored, because it only means that nginx cannot be asked. The configuration has passed headgate's own validation.
+	// plane.control is the client of nginx's control socket.
 	errorByRegex, _ := ct.plane.control.CheckRegexes(ctx, regexes)
 	for _, regex := range regexes {
 		if errorByRegex[regex] != "" {

@@ -18,7 +18,8 @@ import (
 )
 
 // daemon is the process `headgate run`. It only creates, starts and stops its parts.
-// Each part holds pointers to the parts that it uses, and may only use parts that are listed above it. No part refers back to the daemon.
+// Each part holds pointers to the parts that it uses, and may only use parts that are listed above it in this struct. No part refers back
+// to the daemon.
 type daemon struct {
 	env        *environment      // the host and its configuration
 	plane      *dataPlane        // nginx, the stream process (TCP and UDP), and the process that manages the virtual IPs

@@ -24,7 +24,7 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 	configureTokens(site.Keyring, env.config.Dashboard.Tokens)
 	if _, err := site.Listener.Address(); err != nil && env.config.Dashboard.Listen != "" {
 		level := slog.LevelWarn
-		// Several daemons that manage their own nginx often share a host, so a busy port is normal.
+		// In managed mode, the daemon runs its own nginx. Several such daemons often share a host, so a busy port is normal.
 		if env.config.Proxy.Mode == config.Managed {
 			level = slog.LevelInfo
 		}

@@ -71,8 +71,9 @@ func (dp *dataPlane) close() error {
 }
 
 func (dp *dataPlane) openStateLog() {
-	// Read the time of the last write first, because opening the log may truncate a damaged end, which would change that time.
+	// Read the time of the last write before the log is opened. Opening it may truncate a damaged end, which would change that time.
 	written := lastgood.LastWritten(dp.env.paths.StateLog)
+	// This function runs later, when dp.stateLog has been opened.
 	dp.storedState = sync.OnceValue(func() lastgood.State {
 		state, err := lastgood.ReadState(dp.stateLog, written)
 		if err != nil {
@@ -91,7 +92,7 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
 		Output: dp.env.paths.Output, RunAs: dp.env.nginxUser, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
-		// nginx writes its error messages to this file, so the file must exist and be writable before `nginx -t` runs.
+		// nginx writes its error messages to the file ErrorQueue, so that file must exist and be writable before `nginx -t` runs.
 		BeforeTest: func() error { return assemble.ShareErrorQueue(dp.env.paths.ErrorQueue) },
 	}
 	if dp.env.paths.ErrorLog != "stderr" {

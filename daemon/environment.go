@@ -31,7 +31,7 @@ type environment struct {
 
 	// isTemporary is set in the temporary gateway of a command such as `headgate explain`. Its proxy listens only on Unix sockets.
 	isTemporary bool
-	// opensListeners makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
+	// opensListeners makes a temporary gateway open the configured TCP listeners anyway, for `headgate plugin test`.
 	// Such a gateway ignores the administrator's custom nginx directives, and writes its error log directly.
 	opensListeners bool
 	// nginxUser is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.

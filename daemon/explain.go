@@ -19,8 +19,9 @@ type explainService struct {
 	control           *luapush.Client      // the client of nginx's control socket
 	history           explain.History      // recent traffic statistics
 	currentConfig     func() *activeConfig // returns the current configuration
-	status            func() reconcile.Status
-	observeStreams    func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
+	// status returns the state of the reconcile loop.
+	status         func() reconcile.Status
+	observeStreams func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {

@@ -40,16 +40,18 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 	}
 }
 
-// withFailures returns the status for display, extended by the failed requests of all gateway hosts in the group. A standby host has
-// no traffic, and would otherwise show no failures. Metrics use the local status, so that a failing route raises an alert on one host only.
+// withFailures calls localStatus, and adds the failed requests of all gateway hosts in the group, for display. It covers the whole group
+// because a standby host has no traffic, and would otherwise show no failures. Metrics use the local status instead, so that a failing
+// route raises an alert on one host only.
 func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.Context) admin.Status) admin.Status {
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
-	// Query the other hosts while the local status is computed. The temporary ("private") gateway of a command has no group.
+	// Query the other hosts while the local status is computed. The temporary gateway of a command has no group.
 	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.isTemporary {
 		fetching.Go(func() {
 			const allHosts = ""
-			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, allHosts) // Only a query for one host can fail.
+			// The error is ignored, because only a query for one particular host can fail.
+			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, allHosts)
 		})
 	}
 	s := localStatus(ctx)
@@ -112,11 +114,12 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 // Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
-	// Keep only the current failures that a backend causes. The class Fault means that something is broken, unlike with a 404.
+	// Keep only the failures that have occurred in the last half minute (Failed), and that a backend causes. The class Fault means that
+	// something is broken, which excludes errors such as a 404.
 	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {
 		return s.Failed == 0 || s.Class != failure.Fault || !failure.Describe(s.Reason).AboutBackend
 	})
-	faults = faults[:min(len(faults), maxRoutes)]
+	faults = faults[:min(len(faults), maxRoutes)] // limits the work of the search below
 	for i, u := range overview.Upstreams {
 		affectsUpstream := func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }
 		if at := slices.IndexFunc(faults, affectsUpstream); at >= 0 {

@@ -25,7 +25,7 @@ func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
-	// Some ports use direct server return (DSR).
+	// Mark the ports that use direct server return (DSR), in which responses go from the pod's node straight to the client.
 	desired.SetDirectReturn(build.DirectReturn.Ports)
 	// Draining lists the addresses that have stopped using DSR, but still have such connections. Until those end, nodes may drop packets
 	// that come from these addresses, so NAT must use the host's own address as the source.
@@ -33,8 +33,9 @@ func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result)
 	dp.kernel.Set(ctx, desired)
 }
 
-// recordListeners records when nginx's listeners change. It must run before the VIP process learns of the build's new addresses,
-// so that this host reports openingPorts in time. It then takes no virtual IP from an equally healthy host while its ports are closed.
+// recordListeners records the time at which nginx's listeners change, so that openingPorts becomes true. While it is true, this host takes
+// no virtual IP from an equally healthy host, because its own ports may still be closed. So recordListeners must run before the VIP process
+// learns of the build's new addresses.
 func (dp *dataPlane) recordListeners(wanted []model.Listener) {
 	if !slices.Equal(wanted, dp.listeners) {
 		dp.listeners = wanted

@@ -33,7 +33,7 @@ const (
 
 // grading holds the channels through which awaitGrade communicates with the rest of the daemon.
 type grading struct {
-	faulty  chan struct{} // wakes the goroutine in handover.go when this host has a fault; capacity 1
+	faulty  chan struct{} // tells closeIdleConnectionsAfterHandover that this host has a fault; capacity 1
 	stopped chan struct{} // closed when the admin socket stops
 }
 
@@ -120,9 +120,10 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 				nextAssessment = time.Time{}
 			}
 		}
-		// In a busy cluster, the summary of served objects changes constantly. If nothing else has changed, report it only after one
-		// interval, so that the two processes do not spin.
-		report.Serves = known.Serves // makes the next comparison ignore the summary
+		// report.Serves is the summary of the served objects. In a busy cluster, it changes constantly. So if nothing else has changed, report it
+		// only after one wait, or the two processes would spin. To find out whether anything else has changed, compare with the caller's own
+		// summary in place first.
+		report.Serves = known.Serves
 		changedBesidesSummary := !report.Equal(known)
 		if waited || changedBesidesSummary {
 			report.Serves = servedSummary

@@ -38,7 +38,7 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 		switch current, hasVIP := epochOf(status); {
 		case hasVIP: // The handover is not complete yet.
 			nextPoll = tick.After(handoverInterval)
-		case current.activations > 0 && current != handled: // The host has had a VIP since the last reload.
+		case current.activations > 0 && current != handled: // The host has no VIP, but has had one since the last reload.
 			handled = current
 			rp.env.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
 			if err := rp.plane.proxy.Reload(ctx); err != nil {
@@ -59,8 +59,8 @@ func hasHealthierPartner(s speaker.Status) bool {
 
 // ownershipEpoch changes whenever this host takes a VIP, and so may get new connections. One reload per epoch is enough.
 type ownershipEpoch struct {
-	pid         int // of the VIP process, whose counters restart with it
-	activations uint64
+	pid         int    // of the VIP process, whose counters restart with it
+	activations uint64 // how often this host has taken a VIP
 }
 
 // epochOf returns the current epoch, and whether the host has any VIP now.

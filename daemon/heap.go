@@ -20,9 +20,9 @@ const (
 )
 
 const (
-	// minHeapGrowth is how many bytes the heap may always grow by. It raises the percentage for small heaps: 16 MiB get 200 percent.
-	// Without it, a daemon with 1,000 routes and 20 changes per second would collect
-	// garbage every 0.4 s, which would take a fifth of its CPU time.
+	// minHeapGrowth is the number of bytes by which the heap may always grow. It raises the percentage for small heaps: for example, a heap of
+	// 16 MiB gets 200 percent. Without it, a daemon with 1,000 routes and 20 changes per second would collect garbage every 0.4 s, which would
+	// take a fifth of its CPU time.
 	minHeapGrowth = 32 << 20
 	// smallestHeap is Go's own minimum (4 MiB at 100 percent), below which the percentage has no effect.
 	smallestHeap = 4 << 20
@@ -64,7 +64,8 @@ func (sy *syncer) tuneGC(ctx context.Context) error {
 	}
 }
 
-// isWorthChanging reports whether two percentages differ by more than a tenth. Each change briefly pauses all goroutines.
+// isWorthChanging reports whether the wanted percentage differs from the current one by more than a tenth. Smaller changes are skipped,
+// because each change briefly pauses all goroutines.
 func isWorthChanging(wanted, current int) bool {
 	const thresholdPercent = 10
 	difference := max(wanted-current, current-wanted)

@@ -17,8 +17,8 @@ import (
 // homeDependencies returns the callbacks for the component that manages the "home" cluster. With several Kubernetes clusters, the home is
 // the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
 //
-// The syncer connects the reconcile loop, which builds the routes and applies them to nginx, to its inputs. These inputs form a stack:
-// the home's objects are at the bottom, and each component can add a layer that adds or changes objects, such as certificates.
+// getSyncer returns the syncer, which connects the reconcile loop to its inputs. These inputs form a stack: the home's objects are at the
+// bottom, and each component can add a layer that adds or changes objects, such as certificates.
 func homeDependencies(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
 		Watch:             inputs.source.watcher,
@@ -40,13 +40,13 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
-		// applied.Summary holds the inputs of the current build, which Compare repeats with the new home's objects.
-		// Use the new home's table of how pods are reached.
+		// applied.Summary holds the inputs of the current build. Compare repeats that build with the new home's objects, so it must also use the
+		// new home's table of how pods are reached.
 		applied.Summary.PodReachability = reachability
-		// Replace the previous objects too. Otherwise a broken route in the new home would fall back to the rules of the route with the
-		// same name in the old home.
+		// Summary.Objects normally provides the last good version of a broken route. Replace it too, or a broken route in the new home would fall
+		// back to the route with the same name in the old home.
 		applied.Summary.Objects = objects
-		return applied.Compare(ctx, objects, sy.plane.control)
+		return applied.Compare(ctx, objects, sy.plane.control) // plane.control is the client of nginx's control socket
 	}
 	return home.Baseline{Reachability: applied.Summary.PodReachability, Compare: compare}, nil
 }
@@ -65,7 +65,7 @@ func (sy *syncer) proxyObjectHashes() (hashesByName map[string]string, known boo
 // A stored copy of the home cluster's objects can replace the live objects.
 func (sy *syncer) stackLayers() {
 	var base layers.Source = sy.inputs.lossGuard
-	if coordinator := sy.components.home; coordinator != nil {
+	if coordinator := sy.components.home; coordinator != nil { // The coordinator chooses between the live objects and the stored copy.
 		base = coordinator.Source()
 		sy.inputs.source.secrets = storedCopyFetcher{sy.inputs.source.secrets, coordinator}
 		sy.inputs.source.configMaps = storedCopyFetcher{sy.inputs.source.configMaps, coordinator}
@@ -86,7 +86,8 @@ func (f storedCopyFetcher) Want(keys []snapshot.Key) bool {
 	return loaded || f.coordinator.Stored() != nil
 }
 
-// checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
+// checkClusters refuses a reload with the configuration next if that would remove a cluster in use, or change the home without `headgate
+// clusters home`. rl.file is the path of the configuration file.
 func (rl *reloader) checkClusters(next config.Config) error {
 	// HandlesReload is true if the old or the new configuration lists clusters.
 	if coordinator := rl.components.home; coordinator != nil && home.HandlesReload(rl.env.active.Load().config, next) {

@@ -33,8 +33,8 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 	lastGoodIsLost := err != nil
 	isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0 // It has never sent anything to nginx.
 	if isNewHost || lastGoodIsLost {
-		// A rejected file may hold access control, and no earlier version can replace it. So unlike Accept, AcceptFirst
-		// also lists such a file in Unusable, which is logged as an error.
+		// No last good version can replace a rejected file, and that file may hold access control. So unlike Accept, AcceptFirst also lists a
+		// rejected file in Unusable, which is logged as an error.
 		return ct.logIncluded(validator.AcceptFirst(ctx))
 	}
 	return ct.logIncluded(validator.Accept(ctx, lastGood))

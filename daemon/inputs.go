@@ -20,7 +20,7 @@ import (
 // this host's own checks of the backends.
 type buildInputs struct {
 	source source // the cluster, or a folder of manifests
-	// lossGuard is the loss guard. It holds back an update in which suspiciously many objects have disappeared.
+	// lossGuard holds back an update in which suspiciously many objects have disappeared.
 	lossGuard *lossguard.Guard
 	// manifests are the objects that `headgate apply` has stored.
 	manifests *manifeststore.Overlay

@@ -41,7 +41,8 @@ type routesQuery struct {
 	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
-// routeTable returns the current routes. hasSettings is false until the first build, while the routes are those restored from disk.
+// routeTable returns the current routes. Until the first build, these are the routes that were restored from disk. They lack their
+// settings, so hasSettings is false then.
 func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
 	r, hasSettings := rp.syncer.latestResult()
 	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
@@ -87,7 +88,7 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 }
 
 func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
-	r, _ := srv.syncer.latestResult()
+	r, _ := srv.syncer.latestResult() // the last build, or the state from disk before the first build
 	upstreams := backends.ListWorstFirst(ctx, srv.telemetry.endpointViews(), r.Model.Upstreams.Slice())
 	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
 }

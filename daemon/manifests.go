@@ -32,8 +32,8 @@ func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
-	// Components add their objects to a snapshot in layers. objects already includes the layer of the applied manifests, so add only
-	// the layers above it, such as ACME certificates.
+	// Components add their objects to a snapshot in layers, and sy.objects is the stack of these layers. The argument objects already includes
+	// the layer of the applied manifests, so add only the layers above it, such as ACME certificates.
 	allObjects := sy.objects.PreviewAbove(sy.inputs.manifests, objects)
 	proxyClient := sy.plane.control
 	return servedState.Compare(ctx, allObjects, proxyClient)
@@ -53,8 +53,8 @@ func newStandaloneSource() source {
 	}
 }
 
-// noObjects is a reconcile.Source whose snapshot is empty and never changes. Its nil channel never fires, and the result true
-// says that the snapshot is complete.
+// noObjects is a reconcile.Source whose snapshot is empty and never changes. Changed returns a nil channel, which never fires. The second
+// result of Snapshot says that the snapshot is complete.
 type noObjects struct{ empty snapshot.Snapshot }
 
 func (*noObjects) Changed() <-chan struct{}               { return nil }

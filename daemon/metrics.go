@@ -58,7 +58,8 @@ func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxy
 	if !c.Metrics.IngressNginx {
 		return
 	}
-	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap) // The key is empty if no ConfigMap is configured.
+	// The namespace of the ingress-nginx ConfigMap stands in for the controller's namespace. It is "" if no ConfigMap is configured.
+	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap)
 	controller := nginxmetrics.Controller{
 		Namespace: cmp.Or(configMap.Namespace, "headgate"), Class: "k8s.io/ingress-nginx", Pod: rp.env.hostName(),
 	}
@@ -70,5 +71,5 @@ func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxy
 	if loop.Result != nil {
 		served = loop.Result.Model
 	}
-	controller.Translate(w, proxy, rp.statusAt(loop), served)
+	controller.Translate(w, proxy, rp.statusAt(loop), served) // writes the metrics to w
 }

@@ -21,8 +21,9 @@ func (sy *syncer) leases() []ipam.Lease {
 	return acceptedconfig.StoredLeases(sy.env.paths)
 }
 
-// addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool now selects namespaces by label.
-// The daemon only starts watching Namespaces at startup. rl.env.config is the configuration from that time, and next is the new one.
+// addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool begins to select namespaces by label.
+// Such a pool needs a watch of the Namespaces, which the daemon only starts at startup. rl.env.config is the configuration from that time,
+// and next is the new one.
 func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfiguration) {
 	needsNamespaces := next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels)
 	watchesNamespaces := slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels)
@@ -38,7 +39,7 @@ func enablePoolsInVIPProcess(ctx context.Context, c config.Config, pendingKeys [
 	if !c.LoadBalancer.Enabled() {
 		return pendingKeys
 	}
-	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout) // so that a hanging VIP process cannot block the caller
 	defer cancel()
 	// There is nothing to do if the process already manages addresses.
 	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {

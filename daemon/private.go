@@ -17,8 +17,10 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// privateTimeout limits the lifetime of a private gateway. That is a temporary daemon and nginx, which a command such as `headgate
-// explain` runs in a temporary folder. By default, its nginx listens only on Unix sockets.
+// A private gateway is a temporary daemon and nginx, which a command such as `headgate explain` runs in a temporary folder. By default, its
+// nginx listens only on Unix sockets.
+
+// privateTimeout limits the lifetime of a private gateway.
 const privateTimeout = time.Minute
 
 // ExplainManifests runs a private gateway with the manifests of c, and explains how it would handle one request.

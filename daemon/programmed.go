@@ -12,7 +12,8 @@ import (
 )
 
 // newProgrammedChecker returns the helper that decides whether a Gateway's address is really served (its "Programmed" condition).
-// The helper forwards its request, through the VIP process, to the host that currently has the virtual IP (VIP).
+// Only the host that currently holds the Gateway's virtual IP (VIP) can tell. So the helper sends its request to that host, through the VIP
+// process. CallHolder returns the name of that host and its response.
 func newProgrammedChecker(c config.Config) *programmed.Host {
 	return &programmed.Host{CallHolder: func(ctx context.Context, vip netip.Addr, request []byte) (string, []byte, error) {
 		host, response, err := vipclient.CallHolder(ctx, vipclient.PathsOf(c), vip, request)

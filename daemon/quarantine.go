@@ -15,9 +15,10 @@ import (
 	"headgate/sync/stream/forwarding"
 )
 
-// quarantineAccess returns the callbacks for the quarantine component, which stops traffic to endpoints that may be outdated, because
-// their cluster can no longer be watched. Their IP addresses may belong to other pods by now.
-// manager watches the additional clusters. It is nil in a temporary gateway that a CLI command has started.
+// quarantineAccess returns the callbacks for the quarantine component. When a cluster cannot be watched, its endpoints may be outdated, and
+// their IP addresses may belong to other pods. The component stops the traffic to such endpoints.
+//
+// manager watches the clusters if headgate uses several. It is nil in a temporary gateway that a CLI command has started.
 func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clusters.Manager) quarantine.Daemon {
 	return quarantine.Daemon{
 		Clusters: func() (all map[string]quarantine.Cluster, home string) {
@@ -27,7 +28,7 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 					all[name] = quarantine.Cluster{Watch: watch, LossGuard: guard}
 				})
 				home = manager.Home()
-				// The primary ("home") cluster is listed under the name "" instead.
+				// The primary ("home") cluster must appear under the name "", so remove it here. It is added below.
 				delete(all, home)
 			}
 			if inputs.source.watcher != nil {
@@ -36,7 +37,9 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 			return all, home
 		},
 		StoredUpstreams: func() ([]luastate.StoredUpstream, error) {
-			pointers, _ := stateLog.PointersAndSizes() // the names and content hashes of the objects that nginx has stored on disk
+			// The state log is the copy on disk of the objects that were pushed to nginx. pointers maps the name of each object to its content hash,
+			// and Body returns the content for a hash.
+			pointers, _ := stateLog.PointersAndSizes()
 			return luastate.ReadUpstreams(pointers, stateLog.Body)
 		},
 	}
@@ -46,13 +49,14 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 // serves the state that was stored on disk, for example after a restart during an outage of the cluster. The hook returns the stored
 // upstreams without quarantined endpoints. It also removes those endpoints from the stored TCP and UDP services.
 func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Context) map[string]*luastate.Object {
-	// The file is read only once, because the VIP process overwrites it with each correction.
+	// Read the stored TCP and UDP services only once. The VIP process overwrites their file with each correction, so a second read would lack
+	// the endpoints that were removed before.
 	services := sync.OnceValues(func() (*forward.Desired, error) {
 		return forwarding.ReadStored(vipclient.PathsOf(dp.env.config).Services)
 	})
 	return func(ctx context.Context) map[string]*luastate.Object {
-		upstreams, excluded := guard.CorrectStored()
-		if upstreams == nil { // Nothing was ever quarantined.
+		upstreams, excluded := guard.CorrectStored() // excluded identifies the quarantined endpoints
+		if upstreams == nil {                        // Nothing was ever quarantined.
 			return nil
 		}
 		// The stream process (relay) serves some of the services, and the kernel forwards the others.

@@ -24,6 +24,7 @@ func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 	}
 	if dp.env.config.Proxy.Mode == config.Managed {
 		c.Managed = &relayproc.Managed{
+			// The process reads no configuration file, because the flags give it the two folders that it needs.
 			Args: []string{
 				"stream", "run", "--config", os.DevNull,
 				"--runtime-dir", dp.env.config.RuntimeDir, "--state-dir", dp.env.config.StateDir, "--wait-for-daemon",
@@ -38,14 +39,14 @@ func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 }
 
 // streamLogPath returns the path of the stream process's access log, in the same folder as nginx's access log.
-// It returns "" if nginx does not log to a file. If the file is missing from the log folder that headgate's installation package
-// has set up, it creates the file.
+// It returns "" if nginx does not log to a file. If the log belongs in the folder that headgate's package has set up (assemble.LogDir), and
+// does not exist yet, this function creates it.
 func (dp *dataPlane) streamLogPath() string {
-	path := dp.env.active.Load().config.AccessLog.Path // from the current configuration, which a reload may have replaced
-	if path == "" || strings.HasPrefix(path, "/dev/") {
+	nginxLog := dp.env.active.Load().config.AccessLog.Path // from the current configuration, which a reload may have replaced
+	if nginxLog == "" || strings.HasPrefix(nginxLog, "/dev/") {
 		return ""
 	}
-	streamLog := filepath.Join(filepath.Dir(path), "stream.log")
+	streamLog := filepath.Join(filepath.Dir(nginxLog), "stream.log")
 	_, err := os.Lstat(streamLog)
 	startedBySystemd := dp.env.config.Proxy.Mode == config.External
 	if err != nil && filepath.Dir(streamLog) == assemble.LogDir && startedBySystemd {

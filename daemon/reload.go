@@ -104,6 +104,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
+	// before is the old effective configuration, and active is the new one.
 	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
 		return configAfterReload(file, next) // takes from next only the keys that a reload can change
 	})
@@ -121,7 +122,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		return admin.Reconfiguration{}, err
 	}
 	rl.applyToOtherParts(active)
-	rl.saveAcceptedConfig(next)
+	rl.saveAcceptedConfig(next) // the fallback for a later start with an invalid file
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashBGPPasswordFiles(next))
@@ -144,8 +145,8 @@ func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *active
 	}
 }
 
-// reconfigureLoop applies change to the current settings, and passes the result to the reconcile loop. It returns the old and the new
-// configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
+// reconfigureLoop applies change to the current settings from headgate.yaml, and passes the result to the reconcile loop. It returns the
+// old and the new effective configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
 func (rl *reloader) reconfigureLoop(
 	ctx context.Context, includeFiles includedFiles, change func(file config.Config) config.Config,
 ) (before, active *activeConfig, err error) {
@@ -162,7 +163,8 @@ func (rl *reloader) reconfigureLoop(
 		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		// During Reconfigure, the loop may have read the ConfigMap again, and stored a version that is newer than active. Keep that one.
+		// Publish active only if before is still the published configuration. During Reconfigure, the loop may have read the ConfigMap again, and
+		// published a version that is newer than active. That version must stay.
 		rl.env.active.CompareAndSwap(before, active)
 	}
 	return before, active, err
@@ -174,6 +176,7 @@ func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 	rl.translator.geoip.Run(ctx, func() {
 		rl.reloading.Lock()
 		defer rl.reloading.Unlock()
+		// The settings stay the same. Reconfiguring derives the build options again, and they depend on whether the database is available.
 		unchanged := func(file config.Config) config.Config { return file }
 		_, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged)
 		if err != nil && ctx.Err() == nil {

@@ -44,14 +44,15 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 	if err != nil {
 		return err
 	}
-	c = d.env.config // the configuration in use, which may be the fallback
-	d.reloader.recordValidation(configErr)
+	c = d.env.config                       // the configuration in use, which may be the fallback
+	d.reloader.recordValidation(configErr) // The status reports the error, if there is one.
 	if configErr == nil {
 		d.reloader.saveAcceptedConfig(c)
 	}
 	d.reloader.passwords.Store(hashBGPPasswordFiles(c)) // lets a reload notice a changed BGP password
-	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If so, the separate
-	// process that manages the virtual IPs (VIPs) must reinitialize itself. nil means that no changed settings wait for its restart.
+	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If so, the separate process that
+	// manages the virtual IPs (VIPs) must reinitialize itself. The last argument lists the changed settings that wait for a restart of that
+	// process, and there are none at this point.
 	enablePoolsInVIPProcess(ctx, c, nil)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -101,7 +102,8 @@ func openWithFallback(ctx context.Context, accepted config.Config, opts Options,
 	return d, cause, nil
 }
 
-// openWith creates the daemon. It rejects a configuration that omits the address pools while Services still use addresses from them.
+// openWith creates the daemon with the configuration c. It rejects a configuration that omits the address pools while Services still use
+// addresses from them.
 func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, error) {
 	env := newEnvironment(c, opts.Version, opts.Log)
 	if err := acceptedconfig.CheckPools(opts.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
@@ -114,8 +116,8 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 //
 //  1. The reconcile loop, so that nginx gets no more changes. systemd is told that the daemon is stopping.
 //  2. The status writer. It may remove the addresses from the Ingresses, so it still needs the cluster connection.
-//  3. The loop's inputs and storage: the source of the Kubernetes objects, the guard against their mass deletion, DNS, health
-//     checks, the state log, and the store for the last valid versions of objects.
+//  3. The loop's inputs and storage: the source of the Kubernetes objects, the loss guard, DNS, health checks, the state log (the
+//     copy on disk of what was pushed to nginx), and the store for the last good versions of objects.
 //  4. The supervision of nginx. nginx itself keeps serving, unless it is configured to stop with the daemon.
 //  5. The admin socket and the dashboard, so that an administrator can inspect a shutdown that hangs.
 //
@@ -129,8 +131,8 @@ func (d *daemon) run(ctx context.Context) error {
 	proxyCtx, stopProxy := context.WithCancel(context.WithoutCancel(ctx))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAdmin()
-	// Each call runs its functions with one stage's context, and cancels the next stage once they have all returned.
-	// Runner returns a function that runs the optional components which have chosen that stage.
+	// StartStage takes the context of a stage, the errgroup, the function that cancels the next stage, and the stage's tasks. It cancels the
+	// next stage once all tasks have returned. Runner returns a task that runs the optional components of one stage.
 	shutdown.StartStage(loopCtx, g, stopStatus, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))

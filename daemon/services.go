@@ -78,7 +78,7 @@ func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
 
 // observeStreams fetches the counters of all forwarded ports ("streams"), and returns a function that looks them up.
 // A port is forwarded either by the kernel, whose counters come from the VIP process, or by the user-space stream process.
-// A "private" gateway, which a command such as `headgate explain` starts temporarily, has neither process, so the result is nil there.
+// The temporary gateway that a command such as `headgate explain` starts has neither process, so the result is nil there.
 func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) services.Observer {
 	if dp.env.isTemporary || len(m.Streams) == 0 {
 		return nil
@@ -117,7 +117,7 @@ func (s *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 	case stream.KernelCanForward() && s.kernelErr != nil:
 		return nil, s.kernelErr.Error()
 	case stream.KernelCanForward() && hasKernelStats:
-		// Unprotected counts the connections that would break if this host failed. For the stream process below, that is all of them.
+		// Unprotected counts the connections that would break if this host failed.
 		return &services.Traffic{
 			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.TotalConnections, ReceivedBytes: kernel.BytesIn,
 			SentBytes: kernel.BytesOut,
@@ -130,7 +130,8 @@ func (s *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 	case !hasProcessStats:
 		return nil, "the stream process does not have it yet"
 	}
-	// Include the kernel's denials, because it checks the source ranges before a connection reaches the process.
+	// The stream process serves this stream, so all its connections are Unprotected. Include the kernel's denials, because the kernel checks
+	// the source ranges before a connection reaches the process.
 	return &services.Traffic{
 		Active: uint64(process.Active), Unprotected: uint64(process.Active), Connections: process.Connections, ReceivedBytes: process.BytesIn,
 		SentBytes: process.BytesOut,

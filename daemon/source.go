@@ -30,16 +30,17 @@ import (
 // source abstracts where the Kubernetes objects come from, and where their statuses are written: a cluster, folders of manifests, or
 // nowhere (standalone).
 type source struct {
-	kind    string // "cluster", "manifests" or "standalone"
-	objects reconcile.Source
-	run     func(context.Context) error
+	kind    string                      // "cluster", "manifests" or "standalone"
+	objects reconcile.Source            // provides snapshots of the objects
+	run     func(context.Context) error // keeps reading the objects until the context ends
 	// runStatusWriter writes statuses and Events. It must stop before run does, because it uses the same connection.
 	runStatusWriter func(context.Context) error
 	// statusConflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
 	statusConflicts func() []problem.Problem
 	// reportTraffic writes Events about failing requests. It is nil if no status is written.
 	reportTraffic func(context.Context, []kubestatus.TrafficEvent)
-	// health is safe for concurrent use. It leaves the field Synced unset, because that comes from the reconcile loop.
+	// health returns the state of the source, and is safe for concurrent use. It leaves the field Synced unset, because that comes from the
+	// reconcile loop.
 	health func() admin.Source
 	// afterReconcile is called after each successful pass of the reconcile loop, with the statuses to write. It does not block.
 	afterReconcile func(kubestatus.Desired)
@@ -67,14 +68,14 @@ type source struct {
 	watcher *kubewatch.Source
 }
 
-// newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty.
-// The guard saves its state in the given file. An "identity" tells the guard which cluster or folders the objects come from.
+// newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty. The guard saves its
+// state in the given file. An "identity" is a text that tells the guard which cluster or folders the objects come from.
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
 	// `headgate clusters home` can switch to another cluster at runtime. So take the initial identity from the kubeconfig that is really
 	// in use, and later ones from each snapshot.
 	if s.watcher != nil {
-		c.Kubeconfig, _ = s.watcher.Kubeconfig()
+		c.Kubeconfig, _ = s.watcher.Kubeconfig() // c is a copy, and SourceIdentity(c) below reads this field.
 		identityOf = func(objects *snapshot.Snapshot) string {
 			return assemble.SourceIdentity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
 		}
@@ -145,7 +146,7 @@ func newClusterSource(c config.Config, version string, programmedState *programm
 	watchConfig.GatewayDir = assemble.PathsOf(c).Gateways
 	watchConfig.ServersFile = assemble.PathsOf(c).APIServers
 	watchConfig.SaveServers = true
-	watchConfig.Writes = writePermissions(c)
+	watchConfig.Writes = writePermissions(c) // The watcher checks periodically that it has these permissions.
 	// The watcher and the status writer need each other. The callback only runs after both have been created and started.
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {

@@ -41,8 +41,8 @@ type reporter struct {
 	syncer     *syncer   // runs the reconcile loop, which applies the objects to the data plane
 	reloader   *reloader // reloads the configuration file
 
-	grading  grading
-	symptoms symptomState
+	grading  grading      // the channels of the long poll for the grade
+	symptoms symptomState // the state for detecting symptoms, such as a sudden loss of routes
 	// otherProcesses caches the state of the VIP process and the stream process. watchProcesses updates it.
 	otherProcesses atomic.Pointer[admin.Status]
 }
@@ -72,6 +72,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Proxy.Mode = string(rp.env.config.Proxy.Mode)
 	base.Source = rp.inputs.source.health()
 	base.ConfigMap = rp.configMapStatus()
+	// Includes are the administrator's files with custom nginx directives.
 	base.RefusedIncludes = rp.env.active.Load().included.Refused
 	base.MissingIncludes = rp.env.active.Load().included.Unusable
 	base.RefusedConfig = rp.reloader.configFileError()
@@ -143,9 +144,10 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 		faults := conditions.Degrading().Messages() // only the conditions that make the host degraded
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
-	// The silence is only an error if the host needs the VIP process: for VIPs, for ports that the kernel forwards, or for IP routes to
-	// the pods. An unreachable node suggests that need too, because the cause may be an IP route that the VIP process should have added.
-	unreachableNodes := reachability.Ways[reach.WayNone]
+	// The VIP process has not responded. That is only an error if the host needs the process: for VIPs, for ports that the kernel forwards, or
+	// for IP routes to the pods. An unreachable node suggests that need too, because the cause may be an IP route that the VIP process should
+	// have added.
+	unreachableNodes := reachability.Ways[reach.WayNone] // Ways counts the nodes by the way in which they are reached.
 	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
 	if c.UsesVIPs() || dp.kernel.Needed() || needsIPRoutes {
 		return &admin.Process{Error: describeNoResponse(err)}, grade.Assessment{}, nil
@@ -155,7 +157,7 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 
 // streamProcessStatus queries the stream process. It returns nil if the process does not respond but is not needed either.
 func (dp *dataPlane) streamProcessStatus(ctx context.Context) *admin.Process {
-	wanted := dp.relay.Condition()
+	wanted := dp.relay.Condition() // what the daemon wants the process to serve, and the error of the last update
 	s, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
 	switch {
 	case err != nil && wanted.Needed:
@@ -201,6 +203,8 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
+	// daemonOnly has the grade that the daemon computes, and s has the grade that the VIP process reports. ctx may have ended by now, but the
+	// other processes must be queried anyway.
 	daemonOnly := rp.statusAt(loopStatus)
 	s := rp.withOtherProcesses(context.WithoutCancel(ctx), daemonOnly)
 	vipProcessIsBehind := daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale

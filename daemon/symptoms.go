@@ -59,7 +59,7 @@ func (rp *reporter) observeSymptoms() health.List {
 		// Failing returns the routes with failed requests, and Failures the reasons for them.
 		s.failingRoutes = symptoms.FailingRoutes(meter.Failing(maxFailingRoutes), meter.Failures(), rp.whyClosed)
 	}
-	if now.Before(s.acceptUntil) {
+	if now.Before(s.acceptUntil) { // `headgate accept` was run a moment ago, so dismiss any loss.
 		s.losses.Accept()
 	}
 	losses := s.losses.Observe(now, s.inventory)

@@ -41,12 +41,12 @@ type syncer struct {
 	// objects is the loop's input: the source's objects, filtered by the loss guard, plus the objects that components add.
 	// The loss guard holds back an update in which suspiciously many objects have disappeared.
 	objects    *layers.Stack
-	problems   *kubestatus.ProblemLog
+	problems   *kubestatus.ProblemLog // logs the problems of the builds
 	buildTimer symptoms.BuildTimer
 	// history lists the recent changes to nginx.
 	history *changes.History
-	// outline returns a summary of the routes that were restored from disk, and computes it on the first call. It stands in for the
-	// build result after a start, and is set to nil once the first build has been applied.
+	// outline holds a function that returns a summary of the routes that were restored from disk. The summary is computed on the first call,
+	// and stands in for the build result after a start. outline is set to nil once the first build has been applied.
 	outline atomic.Pointer[func() *compose.Result]
 	// loaded (capacity 1) signals that a complete state is served.
 	loaded chan struct{}
@@ -60,7 +60,8 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 	}
 	sy.stackLayers()
 	readOutline := sync.OnceValue(func() *compose.Result {
-		hashByName, _ := plane.stateLog.PointersAndSizes() // the objects of nginx's configuration that are stored on disk
+		// The state log is the copy on disk of the objects that were pushed to nginx. Body returns the content for a hash.
+		hashByName, _ := plane.stateLog.PointersAndSizes()
 		return &compose.Result{Model: luastate.Outline(hashByName, plane.stateLog.Body)}
 	})
 	sy.outline.Store(&readOutline)
@@ -108,7 +109,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	sy.loop = reconcile.New(c)
 }
 
-// configure updates the loop's settings c for a configuration and its builder.
+// configure sets up the loop's settings c for the configuration active, whose routes builder makes.
 func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *loopBuilder) {
 	c.Builder = builder
 	c.Layout = active.layout
@@ -126,7 +127,7 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 		// routes from disk.
 		c.Listeners = nil
 	}
-	// Once nginx has run with the custom directives, save them as the last valid versions.
+	// After the first successful pass, nginx has run with the custom directives, so save them as the last good versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
 	c.OnApplied = func(pass reconcile.Pass) {
 		saveIncluded()
@@ -182,7 +183,7 @@ func (sy *syncer) newestObjects() *snapshot.Snapshot {
 // latestResult returns the last build. If the source has been unreachable since the start, there is no build yet.
 // It then returns the outline of the state from disk, and built is false.
 func (sy *syncer) latestResult() (r *compose.Result, built bool) {
-	// Load the outline first. If it is already nil, a result is guaranteed to exist.
+	// Load the outline before the result. The outline becomes nil only after a result exists, so one of the two is always available.
 	outline := sy.outline.Load()
 	if r := sy.loop.Status().Result; r != nil {
 		return r, true

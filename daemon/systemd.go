@@ -32,8 +32,8 @@ func (rp *reporter) notifySystemd(ctx context.Context) error {
 	return notify.Run(ctx, status, rp.syncer.loop.Beats, notify.Send)
 }
 
-// watchProcesses keeps rp.otherProcesses up to date. It runs separately from notifySystemd, so that a hanging process cannot delay the
-// watchdog messages.
+// watchProcesses polls the VIP process and the stream process, and stores their state in rp.otherProcesses. It runs separately from
+// notifySystemd, so that a hanging process cannot delay the watchdog messages.
 func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
 		return blockUntilDone(ctx) // Without systemd, nothing needs the result, so just wait for the shutdown.
@@ -44,7 +44,8 @@ func (rp *reporter) watchProcesses(ctx context.Context) error {
 			return nil
 		case <-tick.After(pause):
 		}
-		// Start from an empty status. Only the pod reachability is needed, to decide whether the VIP process has to run.
+		// withOtherProcesses adds the state of the two processes to a status. The only field that it needs here is Reach, which says how pods are
+		// reached, and thereby whether the VIP process has to run.
 		others := rp.withOtherProcesses(ctx, admin.Status{Reach: rp.inputs.reachability.Summary()})
 		rp.otherProcesses.Store(&others)
 	}

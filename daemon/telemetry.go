@@ -21,8 +21,8 @@ type telemetry struct {
 	traces  *tracing.Exporter
 }
 
-// newTelemetry only stores the two callbacks, so they need not work yet. Each metrics scrape calls status, and the trace exporter
-// calls loop, which returns the state of the reconcile loop, to look up the route of a span.
+// newTelemetry sets up the collection. It does not call the two callbacks itself, so they need not work yet. Each metrics scrape calls
+// status. The trace exporter calls loop, which returns the state of the reconcile loop, to look up the route of a span.
 func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status, loop func() reconcile.Status) *telemetry {
 	tm := &telemetry{env: env, plane: plane, metrics: admin.NewMetrics(status)}
 	tm.metrics.IncludeProxy(plane.control.Metrics)

@@ -32,7 +32,8 @@ func main() {
 	}.Main())
 }
 
-// report prints a table with one row per kind of failure ("event"), then the times for computing routes, and finally a line of JSON.
+// report prints a table with one row per event, which is a failure or a recovery. It then prints the times for computing IP routes, and
+// finally a line of JSON.
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-reach"), Machine: stage.Machine(),
@@ -51,7 +52,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	result := map[string]any{"planning": results.planning}
 	for _, e := range results.events {
 		const decimals = 1
-		const maxQuantile = 1.0
+		const maxQuantile = 1.0 // the quantile 1.0 is the slowest request
 		reaction := figure.SpreadOf(e.seconds).Rounded(decimals)
 		slowest := figure.Milliseconds(e.traffic.Latency(maxQuantile))
 		table.Row(e.name, fmt.Sprint(reaction.Min), fmt.Sprint(reaction.Median), fmt.Sprint(reaction.Max),

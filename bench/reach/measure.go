@@ -46,10 +46,11 @@ func events(lab *cnilab.Lab, edge *cnilab.Edge) []*event {
 	}
 }
 
-// measure times how quickly a gateway host (the edge) adapts to each event, while clients send requests through it. The lab is a
-// cluster of the three nodes n1 to n3, with one pod each behind the NodePort Service and the Ingress host "web".
+// measure times how quickly a gateway host (the edge) adapts to each event, while clients send requests through it. The lab is a cluster of
+// the three nodes n1 to n3, with one pod each. The pods are behind a NodePort Service and an Ingress host, both named "web".
 func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, error) {
 	results := &measurements{planning: planning.Measure(opts.repeats)}
+	// The lab's helpers need a testing.TB, which RunWithTB provides outside of a test.
 	return results, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		lab := cnilab.New(t, cnilab.Config{Headgate: opts.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
 		const noExtraSettings = ""
@@ -63,8 +64,8 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, 
 				began := time.Now()
 				edge.AwaitPeers("web", e.wantEndpoints)
 				e.seconds = append(e.seconds, time.Since(began).Seconds())
-				e.traffic.Add(traffic.Count()) // Count returns the results since its last call.
-				if e.wantEndpoints == allRouted {
+				e.traffic.Add(traffic.Count())    // Count returns the results since its last call.
+				if e.wantEndpoints == allRouted { // This event was a recovery.
 					replacePod(lab.Nodes[2], edge, traffic)
 				}
 			}
@@ -77,6 +78,6 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, 
 func replacePod(node *cnilab.Node, edge *cnilab.Edge, traffic *cnilab.Traffic) {
 	// The pod keeps serving until the callback returns, which is when the gateway has stopped using it.
 	node.Pods[0].Evict(func() { edge.AwaitPeers("web", "n1 route, n2 route") })
-	traffic.AwaitPods(edge.IPv4, node.AddPod())
-	traffic.Count() // Discard the requests that were sent during the replacement.
+	traffic.AwaitPods(edge.IPv4, node.AddPod()) // adds the new pod, and waits until requests reach it
+	traffic.Count()                             // Discard the requests that were sent during the replacement.
 }

@@ -58,7 +58,7 @@ type Guard struct {
 	lastBuild atomic.Pointer[compose.Result]
 	// quarantined is the sorted list of the quarantined endpoints. It is never nil.
 	quarantined atomic.Pointer[[]Endpoint]
-	// removed lists the quarantined endpoints that the last build would have used. It is nil before the first build.
+	// removed lists the quarantined endpoints that were removed from the last build. It is nil before the first build.
 	removed atomic.Pointer[[]Endpoint]
 
 	mu      sync.Mutex                // guards the fields below
@@ -100,7 +100,7 @@ func (g *Guard) Component() component.Component {
 // implements the interface only because the daemon rebuilds the proxy's configuration whenever a layer calls Notify.
 func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
 
-// Conditions describes the quarantined endpoints.
+// Conditions returns the health condition that reports the quarantined endpoints, or an empty list if there are none.
 func Conditions(quarantined []Endpoint) (list health.List) {
 	if len(quarantined) > 0 {
 		list.Add(health.EndpointsQuarantined, "the cluster may have been rebuilt, so endpoints that other pods may have by now get no traffic "+
@@ -209,6 +209,7 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 		connection := cluster.Watch.Health()
 		if !connection.Healthy || !connection.Synced {
 			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
+			// The listing is nil unless the loss guard is holding back a mass deletion.
 		} else if listing, report := cluster.LossGuard.EndpointsListedDuringHold(); listing != nil {
 			unconfirmed[name] = clusterState{ownersByAddress: listing, listingWithheld: report.Withheld}
 		}

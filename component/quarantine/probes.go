@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// probePause is the pause between two rounds of probes. probeTimeout leaves room for one retransmitted SYN.
-	probePause   = 4 * time.Second
+	// probePause is the pause between two rounds of probes.
+	probePause = 4 * time.Second
+	// probeTimeout leaves room for one retransmitted SYN.
 	probeTimeout = 1500 * time.Millisecond
-	// These two constants limit the load if there are many endpoints.
+	// probeSpacing is the time between the starts of two probes. Together with maxParallelProbes, it limits the load if there are many
+	// endpoints.
 	probeSpacing      = time.Millisecond
 	maxParallelProbes = 512
 )
@@ -21,9 +23,9 @@ const (
 // probeWhileUnconfirmed opens TCP connections to the last known endpoints of each cluster that cannot be read, and whose endpoints are
 // therefore unconfirmed. g.probeNeeded is signalled repeatedly while there is such a cluster, and each signal starts a round.
 //
-// If the cluster turns out to have been rebuilt, endpoints that were down for a while are quarantined: they get no more traffic, because
-// other pods may have got their addresses.
-// The probes start during any outage, because the old pods disappear long before the new API server reveals the rebuild.
+// The results matter if the cluster turns out to have been rebuilt. The endpoints that were down for a while are then quarantined: they get
+// no more traffic, because other pods may have got their addresses. The probes must start during any outage, because the old pods disappear
+// long before the new API server reveals the rebuild.
 func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 	for {
 		select {
@@ -31,6 +33,7 @@ func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 			return nil
 		case <-g.probeNeeded:
 		}
+		// currentView returns the upstreams that the proxy serves, and probeTargets picks their endpoints in the given clusters.
 		g.probeAll(ctx, g.currentView().probeTargets(g.unconfirmedClusters()))
 		select {
 		case <-ctx.Done():

@@ -83,7 +83,8 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 // returns replacement upstreams for nginx, keyed by their names in the proxy, and the addresses that TCP and UDP services must not
 // use. Both are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
-	const initialVersion = 1 // the version increases with each change of the quarantine
+	// g.Version comes from the embedded Notifier, and increases with each change of the quarantine.
+	const initialVersion = 1
 	if g.Version() == initialVersion {
 		return nil, nil
 	}
@@ -95,7 +96,7 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 	}
 	upstreams = map[string]*luastate.Object{}
 	for _, u := range g.storedUpstreams() {
-		if peers, affected := remaining[u.ID]; affected {
+		if peers, affected := remaining[u.ID]; affected { // remaining lacks the upstreams that do not lead into a cluster.
 			object := u.WithPeers(peers)
 			nameInProxy := object.Key
 			upstreams[nameInProxy] = object

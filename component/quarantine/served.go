@@ -30,7 +30,7 @@ type servedView struct {
 	objects  *snapshot.Snapshot
 	// homeCluster is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
 	homeCluster string
-	// fromStoredState is set if the upstreams were saved before the daemon's start, so that objects may lack their Services.
+	// fromStoredState is set if the upstreams were saved before the daemon's start. The field objects may then lack their Services.
 	fromStoredState bool
 }
 
@@ -48,18 +48,19 @@ func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 	return service
 }
 
-// leadsToACluster is false for ExternalName Services and for Services from `headgate apply`, which a rebuilt cluster does not affect.
+// leadsToACluster reports whether an upstream's peers are in a cluster. It is false for ExternalName Services and for Services from
+// `headgate apply`, which a rebuilt cluster does not affect.
 func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	service := v.findService(u)
 	if service == nil || service.Type == snapshot.ServiceExternalName {
-		return !u.Outside // Outside is set if some peers may not be pods
+		return !u.Outside // Outside is set if some peers may be outside the cluster.
 	}
 	return !service.Applied()
 }
 
-// mayBeExternalName reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
-// stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed. One of its
-// addresses is still quarantined if the cluster now lists it for a pod of another Service.
+// mayBeExternalName reports whether it is unknown if a stored upstream leads to an external name, or to pods from a hand-written
+// EndpointSlice. Both are stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed.
+// One of its addresses is still quarantined if the cluster lists that address for a pod of another Service.
 func (v servedView) mayBeExternalName(u *model.Upstream) bool {
 	return v.fromStoredState && u.Outside && v.findService(u) == nil
 }
@@ -95,7 +96,7 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
-		isUDP := strings.Contains(string(u.ID), "#udp")
+		isUDP := strings.Contains(string(u.ID), "#udp") // The ID of a UDP upstream has this mark after its port.
 		if !isUDP && !v.mayBeExternalName(u) {
 			targets = append(targets, e)
 		}
@@ -111,7 +112,7 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 // possiblePeers lists all pods, and the NodePorts on their nodes. The current peers are not enough: the pods of a node that is down
 // are in no upstream, but would be used again as soon as anything responds at their addresses.
 func (v servedView) possiblePeers() (list []Endpoint) {
-	// Index the node IPs by node name. Nodes outside the home have their cluster's name as a prefix.
+	// Index the node IPs by node name. The name of a node outside the home cluster gets its cluster's name as a prefix.
 	nodeIPs := map[string][]netip.Addr{}
 	for _, node := range v.objects.Nodes {
 		nodeIPs[node.Name] = node.InternalIPs
@@ -137,8 +138,8 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// findReassignedEndpoints returns the served endpoints whose address a withheld listing has only for other Services. The served
-// upstreams do not name their pods, so only Services can be compared.
+// findReassignedEndpoints returns the served endpoints whose address has been given to another Service, according to a listing that the
+// daemon withholds. The served upstreams do not name their pods, so only Services can be compared.
 func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
 	// Several upstreams may use one endpoint. It counts as reassigned only if none of their Services still has it.
 	inListing, stillOwned := map[Endpoint]bool{}, map[Endpoint]bool{}
@@ -166,13 +167,13 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 	return reassigned
 }
 
-// remainingPeers returns the peers of an upstream that are not quarantined. The list must be sorted.
+// remainingPeers returns the peers of an upstream that are not quarantined. The list quarantined must be sorted.
 func (v servedView) remainingPeers(u *model.Upstream, quarantined []Endpoint) []model.Peer {
 	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return containsEndpoint(quarantined, v.endpointOf(u, p)) })
 }
 
-// usedByUpstreams returns the quarantined endpoints that an upstream really uses. Others may never have been reachable, such as the pods of
-// a cluster that is served through NodePorts.
+// usedByUpstreams returns those quarantined endpoints that an upstream really uses. The other quarantined endpoints may never have been
+// reachable, such as the pods of a cluster that is served through NodePorts.
 func (v servedView) usedByUpstreams(quarantined []Endpoint) []Endpoint {
 	var list []Endpoint
 	for _, e := range v.endpoints() {

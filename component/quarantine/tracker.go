@@ -28,8 +28,9 @@ type Endpoint struct {
 	Address netip.AddrPort `json:"address"`
 }
 
-// clusterState describes an unconfirmed cluster, whose served endpoints may be outdated. Either the cluster cannot be read, or so many
-// objects are missing from its latest LIST responses (the listing) that a safeguard, the loss guard, keeps serving the old objects.
+// clusterState describes an "unconfirmed" cluster, whose served endpoints may be outdated. That has two possible causes. Either the cluster
+// cannot be read. Or so many objects are missing from its latest LIST responses (the listing) that the loss guard keeps serving the old
+// objects.
 type clusterState struct {
 	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
 	// ownersByAddress maps each endpoint address in the latest LIST responses to its owners. It is nil while the cluster cannot be read.
@@ -88,7 +89,8 @@ func (t *tracker) quarantineIfDownTooLong(now time.Time, e Endpoint) {
 	}
 }
 
-// update starts and ends quarantines. A cluster that is missing from unconfirmed is up to date, so all its quarantines end.
+// update starts and ends quarantines. unconfirmed has the state of each unconfirmed cluster, by name. Any other cluster is up to date, so
+// all its quarantines end.
 func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	for name, state := range unconfirmed {
 		t.maybeRebuilt[name] = t.maybeRebuilt[name] || state.unknownCA
@@ -103,8 +105,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		if !isUnconfirmed {
 			return true
 		}
-		// While the listing is in use, the loss guard removes its addresses from the old objects. So a listed address gets only the
-		// requests of its current owner, and is safe.
+		// The cluster is unconfirmed, but its listing may still be in use. The loss guard then removes the listed addresses from the old objects.
+		// So a listed address gets only the requests of its current owner, and is safe.
 		isListed := len(state.ownersByAddress[e.Address]) > 0
 		return isListed && !state.listingWithheld
 	}

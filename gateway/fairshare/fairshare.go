@@ -19,7 +19,7 @@ const reserveDivisor = 16
 func MaxPerOwner(capacity int64) int64 { return capacity - capacity/reserveDivisor }
 
 // ShareLimit returns the highest limit per owner that keeps the total within the capacity, or Unlimited if all demands fit.
-// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7.
+// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7: the two small owners take 3, and leave 7 for the large one.
 func ShareLimit(demands []int64, capacity int64) int64 {
 	demands = slices.Clone(demands)
 	slices.Sort(demands)
@@ -58,8 +58,8 @@ const (
 
 // Divide returns a verdict for each item, or nil if all items can be served. The items must be sorted from oldest to newest.
 //
-// If an owner exceeds its share, its newest items are closed. If closing all of them is still too expensive, some are omitted and the
-// rest stay closed. None is served then, because it could receive the requests for an omitted item.
+// If an owner exceeds its share, its newest items are closed. If even the placeholders for all its items exceed the share, some items are
+// omitted and the others are closed. No item of that owner is served then, because it could receive the requests for an omitted item.
 func Divide(items []Item, capacity int64) []Verdict {
 	owners := map[string]*ownerBudget{}
 	for _, item := range items {
@@ -79,7 +79,7 @@ func Divide(items []Item, capacity int64) []Verdict {
 	if limit == Unlimited {
 		return nil
 	}
-	// Reserve the cost of closing all items first, if it fits. The remainder pays for serving items.
+	// If an owner's share can pay for closing all its items, reserve that cost first. The remainder pays for serving items.
 	for _, budget := range owners {
 		budget.remaining = limit
 		if budget.closedSize <= limit {
@@ -99,7 +99,7 @@ type ownerBudget struct {
 	remaining        int64 // the part of the share that is neither spent nor reserved
 }
 
-// allocate decides the verdict of the owner's next item, and deducts its cost from the remaining share.
+// allocate decides the verdict of the owner's next item, and deducts its cost from the remaining share. limit is the whole share.
 func (o *ownerBudget) allocate(item Item, limit int64) Verdict {
 	if o.size <= limit {
 		return Served

@@ -38,11 +38,11 @@ func parseCABundle(data []byte, rules certListRules) ([]byte, error) {
 func ParseRevocationLists(data []byte) (string, error) {
 	const derSequenceTag = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
 	blocks, err := pemBlocks(data)
-	// Data that is not PEM is accepted if it looks like DER, and is then treated as a single block.
-	// Empty data causes no error, so data[0] exists.
+	// Data that is not PEM is accepted if it looks like DER. pemBlocks never fails on empty data, so data[0] exists here.
 	if err != nil && data[0] != derSequenceTag {
 		return "", fmt.Errorf("ca.crl %w", err)
 	}
+	// Without any PEM block, treat the whole data as one CRL in DER.
 	if len(blocks) == 0 && len(data) > 0 {
 		blocks = []*pem.Block{{Bytes: data}}
 	}

@@ -20,8 +20,8 @@ import (
 const (
 	maxChainBytes  = 128 << 10
 	maxKeyBytes    = 16 << 10 // enough for an RSA key of 16384 bits, OpenSSL's maximum
-	maxChainLength = 16
-	minRSABits     = 2048 // the minimum at OpenSSL's usual security level 2
+	maxChainLength = 16       // the number of certificates
+	minRSABits     = 2048     // the minimum at OpenSSL's usual security level 2
 )
 
 // Most errors in this file are the second half of a sentence, such as "is missing". ParseLabelledPair puts the name of the input
@@ -96,7 +96,7 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 		// These texts tell the user in an error message what to write instead.
 		adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
 	}
-	chain, err := rules.parse(data)
+	chain, err := rules.parse(data) // parses the PEM blocks as certificates
 	if err != nil {
 		return nil, err
 	}

@@ -29,8 +29,8 @@ type Element interface {
 	SortKey() Key
 }
 
-// List has at most one element for each key. The zero value is empty. No method but UnmarshalJSON modifies a List, so goroutines may
-// share one. Lists with equal elements are equal for reflect.DeepEqual, in whatever order they were built.
+// List has at most one element for each key. The zero value is empty. Only UnmarshalJSON modifies a List, so goroutines may share one. Two
+// lists with equal elements are equal for reflect.DeepEqual, even if the elements were added in a different order.
 //
 // Internally, a List is a balanced binary search tree whose nodes are never modified. The helpers return new trees: split cuts a tree
 // at a key, join concatenates two trees, and union merges two trees, preferring the elements of the second.

@@ -2,9 +2,9 @@ package sorted
 
 import "hash/maphash"
 
-// node is a treap: a binary search tree in which each node has a higher priority than its children. The priority is a hash of the key.
-// That keeps the tree balanced, and gives it the same shape for the same keys, so that diff can skip the subtrees that two versions share.
-// The usual libraries of immutable trees offer no such comparison.
+// node is the root of a treap: a binary search tree in which each node has a higher priority than its children. The priority is a hash of
+// the key. That keeps the tree balanced, and gives it the same shape for the same keys, so that diff can skip the subtrees that two
+// versions share. The usual libraries of immutable trees offer no such comparison.
 //
 // A node is never modified once it is part of a List. nil is the empty tree.
 type node[E Element] struct {
@@ -103,6 +103,7 @@ func union[E Element](old, added *node[E]) *node[E] {
 		before, _, after := added.split(old.key())
 		return old.withChildren(union(old.left, before), union(old.right, after))
 	}
+	// The root of added becomes the root. If old has the same key, split removes that node, so the element from added wins.
 	before, _, after := old.split(added.key())
 	return added.withChildren(union(before, added.left), union(after, added.right))
 }

@@ -25,7 +25,7 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 	}
 	var blocks []*pem.Block
 	var current []byte                     // the lines of the current block; nil between blocks
-	buffer := make([]byte, 0, len(text)+1) // reused as the memory of each block
+	buffer := make([]byte, 0, len(text)+1) // empty but not nil; current starts as this buffer, so all blocks reuse its memory
 	lineNumber, beginLine := 0, 0
 	for rawLine := range bytes.Lines(text) {
 		lineNumber++

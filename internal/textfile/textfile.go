@@ -49,6 +49,7 @@ func Decode(data []byte) ([]byte, error) {
 		if !completesCRLF {
 			text = appendWithoutBOM(text, line)
 		}
+		// Every CR becomes an LF. cutLine has already dropped the LF of a CRLF.
 		afterCR = line[len(line)-1] == '\r'
 		if afterCR {
 			text[len(text)-1] = '\n'
@@ -63,8 +64,8 @@ func Decode(data []byte) ([]byte, error) {
 // detectUTF16 returns the byte order if the first line of data is UTF-16, and otherwise nil.
 // If the bytes are inconclusive, it returns previous, the result for the line before.
 func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
-	// Two ASCII bytes can also be one Chinese character in UTF-16, so a few bytes prove nothing. Sixteen are enough, because no line in
-	// the supported formats begins with eight such characters.
+	// Two ASCII bytes can also be one Chinese character in UTF-16, so a few ASCII bytes do not rule UTF-16 out. Sixteen bytes do, because no
+	// line in the supported formats begins with eight such Chinese characters.
 	const sample = 16
 	switch start := data[:min(len(data), sample)]; {
 	case bytes.HasPrefix(start, []byte{0xff, 0xfe}): // the BOM of UTF-16LE
@@ -91,7 +92,8 @@ func isAllASCII(data []byte) bool {
 	return !slices.ContainsFunc(data, func(c byte) bool { return !isASCII(c) })
 }
 
-// cutLine splits data after the first CR or LF. It drops the LF of a CRLF, which could be mistaken for the start of a UTF-16 line.
+// cutLine splits data after the first CR or LF. For a CRLF, line ends with the CR, and the LF is dropped. Left in rest, the LF could be
+// mistaken for the start of a UTF-16 line.
 func cutLine(data []byte) (line, rest []byte) {
 	end := bytes.IndexAny(data, "\r\n")
 	switch {

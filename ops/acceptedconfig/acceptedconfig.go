@@ -34,8 +34,8 @@ type Loader struct {
 // LastAccepted loads the daemon's copy of the last accepted configuration. Flags and environment variables apply to the copy too. The
 // error is errNeverAccepted if there is no copy that this user may use.
 func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, error) {
-	_, stateDir := l.SalvageFolders()
-	if stateDir == "" || l.NamedFile == os.DevNull {
+	_, stateDir := l.SalvageFolders()                // reads the folder's path even from an invalid file
+	if stateDir == "" || l.NamedFile == os.DevNull { // --config /dev/null asks for no configuration file at all.
 		return config.Config{}, errNeverAccepted
 	}
 	accepted := assemble.AcceptedConfigFile(stateDir)
@@ -46,7 +46,7 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 	if _, ownedByNonRoot := account.Owner(stateDir); ownedByNonRoot && os.Geteuid() == 0 {
 		return config.Config{}, errNeverAccepted
 	}
-	overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
+	overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
 	return config.DetectHost().Load(accepted, overrides, need)
 }
 
@@ -60,7 +60,8 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileEr
 		}
 		return c, nil, nil
 	}
-	// No accepted configuration with a source exists. Try the file, and then the accepted copy, with the caller's own requirement.
+	// No accepted configuration that names a source of objects exists. Try the file, and then the accepted copy, with the caller's own
+	// requirement, which may not demand a source.
 	c, fileErr = l.Load(need)
 	if fileErr == nil {
 		return c, nil, nil
@@ -95,6 +96,7 @@ func (l Loader) ForStartOrDefaults() (c config.Config, fileErr, err error) {
 	if err == nil {
 		return c, fileErr, nil
 	}
+	// The defaults are only for a host that has never accepted a configuration.
 	if _, acceptedErr := l.LastAccepted(config.SourceOptional); !errors.Is(acceptedErr, errNeverAccepted) {
 		return c, nil, err
 	}
@@ -122,15 +124,16 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 		return c, nil, fileErr // Without these folders, the running process cannot be found.
 	}
 	c = config.Default()
-	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
+	// LastAccepted refuses the copy for root. But these commands run no program from the configuration, so even root may use it here. AsOwner
+	// reads the copy with the permissions of stateDir's owner. Its error is ignored, because the two folders are enough to find the process.
 	_ = account.AsOwner(func() error {
-		overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
+		overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
 		accepted, err := config.DetectHost().Load(assemble.AcceptedConfigFile(stateDir), overrides, config.SourceOptional)
 		if err == nil {
 			c = accepted
 		}
 		return err
-	}, stateDir) // Errors are ignored, because the two folders are enough to find the process.
+	}, stateDir)
 	c.RuntimeDir = runtimeDir
 	c.StateDir = stateDir
 	return c, fileErr, nil

@@ -35,7 +35,7 @@ func CheckNewPaths(file string, accepted, next config.Config) error {
 		keys = append(keys, "gossip.keyFile")
 	}
 	for _, key := range keys {
-		path := next.Text(key)
+		path := next.Text(key) // the value of that setting
 		if path == "" || path == accepted.Text(key) {
 			continue
 		}
@@ -50,7 +50,7 @@ func CheckNewPaths(file string, accepted, next config.Config) error {
 // when an old file or template is deployed. An explicit empty list confirms the removal. leases returns the current address
 // assignments.
 func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error {
-	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil {
+	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil { // Pools is empty but not nil for "pools: []".
 		return nil
 	}
 	for _, l := range leases() {

@@ -12,11 +12,10 @@ import (
 	"headgate/internal/statefile"
 )
 
-// The VIP process, which manages the host's virtual IP addresses, has the capability NET_ADMIN, and the daemon does not. While the
-// configuration file is invalid, processes fall back to the last accepted configuration. But the daemon writes that copy, so the VIP
-// process must not take addresses and hook commands from it.
-// Instead, root saves a second copy next to the configuration file, where the daemon cannot write
-// (docs/design/last-accepted-configuration.md).
+// While the configuration file is invalid, headgate's processes fall back to the last accepted configuration, a copy that the daemon
+// writes. The VIP process, which manages the host's virtual IP addresses, has the capability NET_ADMIN, and the daemon does not. So the VIP
+// process must not take addresses and hook commands from the daemon's copy. Instead, root saves a second copy next to the configuration
+// file, where the daemon cannot write (docs/design/last-accepted-configuration.md).
 
 // RootCopyPath returns the path of root's copy, such as /etc/headgate/.headgate.yaml.accepted for the default file.
 func (l Loader) RootCopyPath() string {
@@ -39,7 +38,7 @@ func (l Loader) loadRootCopy() (config.Config, error) {
 
 // SaveRootCopy replaces root's copy with the configuration file. It does nothing while that file is invalid.
 func (l Loader) SaveRootCopy() error {
-	file, err := l.Path()
+	file, err := l.Path() // "" if there is no configuration file
 	if err != nil || file == "" {
 		return err
 	}
@@ -58,7 +57,7 @@ func (l Loader) SaveRootCopy() error {
 	if err := statefile.WriteExact(copyPath, text, 0o600); err != nil {
 		return fmt.Errorf("save the configuration for the VIP process: %w", err)
 	}
-	// Give the copy the original's group and read permissions.
+	// Give the copy the original's group and permissions. The mask below lets only the owner write to it.
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
 		const keepOwner = -1
 		if err := os.Chown(copyPath, keepOwner, int(stat.Gid)); err != nil {
@@ -88,9 +87,10 @@ func (l Loader) isWorthSaving(file string) bool {
 	return CheckNewPaths(file, saved, c) == nil
 }
 
-// TrustedByVIP returns the last accepted configuration, made safe for the VIP process. accepted is the copy that the daemon wrote.
-// The settings that the VIP process uses are replaced with the values in root's copy. If root has no usable copy, the addresses are
-// kept but the hooks are removed. The second result is a warning that lists the settings changed in this way, or "" if there are none.
+// TrustedByVIP returns the last accepted configuration, made safe for the VIP process. accepted is the copy that the daemon wrote. The
+// settings that the VIP process uses are replaced with the values in root's copy. If root has no usable copy, the addresses of accepted are
+// kept, but its hook commands are removed. The second result is a warning that lists the settings changed in this way, or "" if there are
+// none.
 func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, warning string) {
 	var changedKeys []string
 	if saved, err := l.loadRootCopy(); err != nil {

@@ -42,8 +42,8 @@ func (e *explainer) classesWithHost() []model.Class {
 	})
 }
 
-// sharedAddressesHaveHost reports whether the request's hostname is served outside the classes with dedicated addresses, by an Ingress
-// or a Gateway listener. It returns false if there are no such classes.
+// sharedAddressesHaveHost reports whether an Ingress or a Gateway listener serves the request's hostname on the shared addresses. It
+// returns false if no class has dedicated addresses, because the question does not arise then.
 func (e *explainer) sharedAddressesHaveHost() bool {
 	// e.Result is the daemon's routing model. It is nil until the Kubernetes objects have been read.
 	if e.Result == nil || len(e.Settings.Classes) == 0 {

@@ -11,7 +11,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// streamUpstream describes the endpoints of a TCP, UDP or TLS upstream, which the kernel or the stream process serves instead of nginx.
+// streamUpstream describes the endpoints (Peers) of a TCP, UDP or TLS upstream, which the kernel or the stream process serves instead of
+// nginx. The field Clusters gives each cluster's share of the traffic, if several clusters serve the upstream.
 func streamUpstream(id string, u *model.Upstream) *Upstream {
 	out := &Upstream{ID: id, Peers: []luapush.Peer{}, Clusters: luapush.ClusterSharesOf(u)}
 	for _, p := range u.Peers {
@@ -24,8 +25,9 @@ func streamUpstream(id string, u *model.Upstream) *Upstream {
 // explainClusterChoice completes the explanation of an HTTP request if several Kubernetes clusters can serve its Service. The "home"
 // cluster is the cluster from which headgate reads the routes.
 //
-// A client in clusterTestNetworks can select a cluster with the header model.ClusterHeader. The proxy's dry run of the request stops
-// before the load balancer, which reads that header, so this function works out the header's effect itself.
+// A client whose IP is in the setting clusterTestNetworks can select a cluster with the header model.ClusterHeader. The proxy's load
+// balancer reads that header. But the proxy's dry run of the request stops before the load balancer, so this function works out the
+// header's effect itself.
 //
 // e.Upstream is the explanation's entry for the chosen Service port, e.Result is the daemon's last built configuration, and e.input is
 // the request as the user has described it.
@@ -38,7 +40,7 @@ func (e *explainer) explainClusterChoice() {
 	if e.Upstream.Clusters == nil {
 		e.Upstream.Clusters = luapush.ClusterSharesOf(upstream)
 	}
-	// The proxy found no usable endpoint, although the model has endpoints in some cluster.
+	// The proxy found no usable endpoint, although the model has some. So all of them must be in clusters that get no traffic.
 	if e.Reason == NoEndpoints && upstream.Clusters != nil && len(upstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
@@ -72,6 +74,7 @@ func (e *explainer) hintHomeOnly() {
 
 // selectCluster keeps only the endpoints of the named cluster. If there are none, the outcome becomes a 503 error.
 func (e *explainer) selectCluster(name string) {
+	// e.Filters lists, in words, what is done to the request.
 	e.Filters = append(e.Filters, fmt.Sprintf("the header %s selects the cluster %q, and bypasses the caches", model.ClusterHeader, name))
 	e.Upstream.Peers = slices.DeleteFunc(e.Upstream.Peers, func(p luapush.Peer) bool { return p.Cluster != name })
 	if len(e.Upstream.Peers) == 0 {

@@ -248,10 +248,12 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(listener)
-	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe. Both functions report whether their case applies.
+	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe. explainTLSRoute and explainPassthrough each return true if
+	// their case applies, and have then completed the explanation.
 	if e.explainTLSRoute(ctx, port) {
 		return e.Explanation, nil
 	}
+	// Passthrough is a feature of Ingresses, so it only applies if an Ingress can serve the request on this port.
 	if e.openToIngresses(port) && e.explainPassthrough(listener) {
 		return e.Explanation, nil
 	}
@@ -269,15 +271,15 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	e.addFailures()
 	e.explainClusterChoice()
 	e.addProblems()
-	e.hintAtUnavailableProvider()
+	e.hintAtUnavailableProvider() // warns if the route's identity provider is unavailable
 	e.hintAtDroppedHeaders()
 	e.addGatewayProblems()
 	return e.Explanation, nil
 }
 
-// explainer builds the Explanation of one request step by step. Each add method fills in a part of the embedded Explanation from
-// two sources: the probe shows what the running proxy does, and the daemon's model (Result.Model), from which the proxy is configured,
-// supplies further details, such as the names of policies.
+// explainer builds the Explanation of one request step by step. Each add method fills in a part of the embedded Explanation from two
+// sources. The probe shows what the running proxy does. The daemon's model (Result.Model), from which the proxy is configured, supplies
+// further details, such as the names of policies.
 type explainer struct {
 	Explanation
 	DaemonState
@@ -328,14 +330,14 @@ func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
 		upstream.Among = routing.Route.Backends
 	}
 	e.Upstream = upstream
-	if routing.Upstream.EndpointCount == 0 { // The upstream has no endpoints.
+	if routing.Upstream.EndpointCount == 0 {
 		return nil
 	}
 	raw, err := proxy.Peers(ctx, upstream.ID)
 	if err != nil {
 		return err
 	}
-	// The response is decoded twice: into the endpoints' live state, and by ParsePeers into the plain list.
+	// The response is decoded twice. view gets the live state of the endpoints, and ParsePeers returns the plain list of them.
 	var view luapush.UpstreamPeers
 	if err := json.Unmarshal(raw, &view); err != nil {
 		return fmt.Errorf("decode the endpoints: %w", err)
@@ -365,8 +367,8 @@ func (e *explainer) addRoute() {
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
-		// The fallback route has no backend, so a 404 means that none of its annotations has responded. Remove it from the probe's
-		// result, so that this step and all later ones report that no rule matches.
+		// The fallback route has no backend, and only responds if an annotation, such as a redirect, does so. A 404 means that none did. Remove
+		// the route from the probe's result, so that this step and all later ones report that no rule matches.
 		routing.Route = nil
 	}
 	matched := routing.Route
@@ -401,7 +403,7 @@ func (e *explainer) addProfile(matched *luapush.RouteView) {
 	e.Profile.StreamsRequests = profile.StreamsRequestBody()
 	e.Profile.BuffersResponses = profile.Buffering
 	if matched.TimeoutsAndTries != "" {
-		// The router encodes the policy as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
+		// The router encodes the values as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
 		_, _ = fmt.Sscanf(matched.TimeoutsAndTries, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
 	}
 }
@@ -484,7 +486,7 @@ func (e *explainer) addCertificate() {
 	if cert.Names == nil {
 		cert.Names = []string{}
 	}
-	if leaf.Subject.CommonName == "headgate default certificate" {
+	if leaf.Subject.CommonName == "headgate default certificate" { // the certificate that headgate generates itself
 		cert.ID = "default"
 	}
 	// Find the Secret whose first certificate is the presented certificate.
@@ -558,8 +560,8 @@ func (e *explainer) addProblems() {
 	for _, p := range e.Result.Problems {
 		o := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		isConflict := p.Reason == problem.HostConflict || p.Reason == problem.PathConflict
-		mayHaveLostRequest := noRouteMatched || isConflict
 		// Without its problem, another Ingress of the host might have served the request.
+		mayHaveLostRequest := noRouteMatched || isConflict
 		fromRivalIngress := sameHost[o] && mayHaveLostRequest
 		// An unreadable file might contain the missing route.
 		mayHideRoute := noRouteMatched && p.Reason == problem.UnreadableInput

@@ -19,7 +19,7 @@ type History interface {
 func (e *explainer) addFailures() {
 	if e.Outcome == Failure {
 		e.FailureReason = e.probeResult.Reason
-		// nginx rejected the body before Lua could set a reason
+		// If nginx itself has rejected the body as too large, Lua had no chance to set a reason.
 		if e.FailureReason == "" && e.Status == http.StatusRequestEntityTooLarge {
 			e.FailureReason = failure.BodyTooLarge
 		}

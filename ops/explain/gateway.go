@@ -82,12 +82,13 @@ func (e *explainer) addRule() {
 	if matched == nil || matched.Rule == 0 {
 		return
 	}
-	e.Source.Rule = matched.RuleField()
+	e.Source.Rule = matched.RuleField() // such as "spec.rules[0]"
 	routeObject := e.findSourceObject(e.Source)
 	versionSuffix := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	statuses := gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind]
-	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
+	// After an invalid edit, the last good version of the object is served, and the status holds it as Fallback. The rule number then refers
+	// to that version.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
 		versionSuffix = " of " + gatewayapi.DescribeServedRules(s.Fallback) // " of the last valid rules (generation 3)"
@@ -102,12 +103,14 @@ func (e *explainer) addRule() {
 	}
 }
 
-// hintAtTrafficSplit lists the shares of a rule that splits its traffic by weight. In the model, each share is a route of its own, called
-// a variant. The variants of a rule are adjacent and numbered from 1, so variant 3 comes two places after the first.
+// hintAtTrafficSplit lists the shares of a rule that splits its traffic by weight. In the model, each share is a route of its own, called a
+// variant.
 func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 	routes := e.modelHost().Routes
+	// The variants of a rule are adjacent and numbered from 1. So if variant 3 has matched, the first variant is two places before it.
 	firstVariant := slices.Index(routes, matched) - (int(matched.Variant.Number) - 1)
 	var shares []string
+	// model.Variants returns the variants of the rule with which the list begins.
 	for _, variant := range model.Variants(routes[firstVariant:]) {
 		destination := "an error"
 		if variant.RespondsItself() {
@@ -152,7 +155,7 @@ func (e *explainer) explainNoMatchingRule() {
 	var matches []string
 	for _, h := range e.hostsOn(id, e.Request.Host) {
 		for _, r := range h.Routes {
-			if !r.Variant.ContinuesRule() { // Skip all variants but the first, to list a rule with a traffic split only once.
+			if !r.Variant.ContinuesRule() { // A rule with a traffic split has one route for each share. List only the first.
 				// Hide the values of conditions that may be secret.
 				conditions := redact.Hider(redact.Blank).Conditions(r.Match.When)
 				matches = append(matches, model.Match{Path: r.Match.Path, When: conditions}.String())

@@ -16,11 +16,12 @@ import (
 // In the explainer, e.input is the user's request, e.Result is the built configuration (nil before the first build), and e.Listeners
 // are the listeners from the host's configuration, which serve Ingresses.
 
-// hostMatch ranks how specifically a port serves a hostname, from worst to best. A port is an IP address and port number on which
-// Gateways listen. It is "shared" if Ingresses are served there too.
+// hostMatch ranks how specifically a port serves a hostname, from worst to best. A port (model.Port) is an IP address and port number on
+// which Gateways listen. It is Shared if Ingresses are served there too. port.Listeners maps each hostname pattern to the ID of its Gateway
+// listener.
 //
-// `headgate explain` often gets a URL without a destination address, and must guess where DNS would send the client. It assumes that
-// the client reaches the port with the best match.
+// `headgate explain` often gets a URL without a destination address, and must guess where DNS would send the client. It assumes that the
+// client reaches the port with the best match.
 type hostMatch int
 
 const (
@@ -36,7 +37,7 @@ const (
 func hostPatterns(name string) iter.Seq[model.HostName] {
 	return func(yield func(model.HostName) bool) {
 		for pattern := range model.ServerNamePatterns(name) {
-			if pattern == model.AnyServerName {
+			if pattern == model.AnyServerName { // The catch-all is "*" among TLS server names, but "" among hosts.
 				pattern = model.AnyHost
 			}
 			if !yield(pattern) {
@@ -79,7 +80,7 @@ func (e *explainer) listenerOf(port *model.Port, name string) (id model.Listener
 func (e *explainer) hostsOn(id model.ListenerID, name string) []*model.Host {
 	var hosts []*model.Host
 	for pattern := range hostPatterns(name) {
-		if h := findHost(e.Result.Model.Hosts, pattern.On(id)); h != nil {
+		if h := findHost(e.Result.Model.Hosts, pattern.On(id)); h != nil { // On makes the key of a host on that listener.
 			hosts = append(hosts, h)
 		}
 	}
@@ -187,7 +188,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	}
 	wantedNumber := cmp.Or(e.input.port, defaultPort(scheme))
 	bestPort := e.bestGatewayPort(ports, name, wantedNumber)
-	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
+	// If the user gave a destination address, the request must go to bestPort in two cases: only Gateways use that address, or bestPort has
+	// the wanted port number.
 	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
 	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
 	chosenListener, _ := e.listenerOf(bestPort, name)
@@ -198,7 +200,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	// Prefer a configured listener if the Ingresses match the hostname at least as well.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
 	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(bestPort, name) >= bestMatch {
-		const noGatewayListener = ""
+		const noGatewayListener = "" // None is chosen, so the hint may name any Gateway listener.
 		e.hintAtOtherAddresses(ports, noGatewayListener, wantedNumber, bestMatch)
 		return nil
 	}
@@ -209,8 +211,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	return bestPort
 }
 
-// bestGatewayPort returns the port that matches the hostname best. A port with the wanted number, such as 443, is preferred to a better
-// match on 8443, as long as it has a route or a dedicated listener for the hostname.
+// bestGatewayPort returns the port that matches the hostname best. But a port with the wanted number, such as 443, beats a better match on
+// another number, such as 8443, as long as its own match is better than catchAllListener.
 func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumber uint16) *model.Port {
 	byMatch := func(a, b *model.Port) int {
 		return cmp.Compare(e.gatewayHostMatch(a, name), e.gatewayHostMatch(b, name))
@@ -227,7 +229,8 @@ func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumb
 	return slices.MaxFunc(ports, byMatch)
 }
 
-// hintAtOtherAddresses tells the user about the addresses of other Gateway listeners that match the hostname equally well.
+// hintAtOtherAddresses tells the user about the addresses of Gateway listeners other than chosenListener that match the hostname equally
+// well, which means with the rank bestMatch.
 func (e *explainer) hintAtOtherAddresses(ports []*model.Port, chosenListener model.ListenerID, wantedNumber uint16, bestMatch hostMatch) {
 	name := e.input.hostName()
 	var alternatives []string
@@ -276,10 +279,12 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 	destination := e.input.destination
 	if !destination.IsValid() {
 		if len(e.GatewayListeners) > 0 {
+			// The hint follows another one, which says that the daemon has not read its source yet.
 			e.addHint("until then, only --address leads to the VIP of a Gateway for certain")
 		}
 		return e.input.chooseListener(all)
 	}
+	// Keep only the listeners that accept connections to the destination address.
 	destinationFor := func(l model.Listener) netip.AddrPort { return netip.AddrPortFrom(destination, l.Address.Port()) }
 	covering := slices.DeleteFunc(all, func(l model.Listener) bool { return !l.Covers(destinationFor(l)) })
 	l, ok = e.input.chooseListener(covering)
@@ -304,7 +309,7 @@ func (e *explainer) explainTLSRoute(ctx context.Context, port *model.Port) bool 
 		}
 	}
 	id, _ := e.listenerOf(port, name)
-	isMatchingTLSListener := func(l *model.PortListener) bool { return l.ID == id && l.Stream }
+	isMatchingTLSListener := func(l *model.PortListener) bool { return l.ID == id && l.Stream } // Stream is set for the protocol TLS.
 	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, isMatchingTLSListener) {
 		return false
 	}

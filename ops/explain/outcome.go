@@ -28,7 +28,7 @@ func (e *explainer) addOutcome() {
 		e.Location = e.redactURL(e.probeResult.Location)
 		return
 	}
-	e.Outcome = Failure             // unless it turns out below that the gateway has sent a successful response
+	e.Outcome = Failure             // the default; a case below may find a successful response
 	routing := e.probeResult.Router // the decisions of the Lua router; nil if the request never reached it
 	if routing == nil {
 		e.explainInvalidRequest()
@@ -101,7 +101,7 @@ func (e *explainer) hintAtUnavailableProvider() {
 	}
 }
 
-// explainFilterResponse handles a response that a filter produced. A status of 400 or more counts as a rejection with the reason why.
+// explainFilterResponse handles a response that a filter produced. A status of 400 or more counts as a rejection, and why is its reason.
 func (e *explainer) explainFilterResponse(why string) {
 	if e.Status < http.StatusBadRequest {
 		e.Outcome = DirectResponse
@@ -118,6 +118,7 @@ func (e *explainer) allowListAdmits(client string) bool {
 	if route == nil || err != nil {
 		return false
 	}
+	// route.Clients is the ID of the route's allow-list, and Model.Clients holds all such lists.
 	return slices.ContainsFunc(e.Result.Model.Clients, func(list *model.IPAllowList) bool {
 		return list.ID == route.Clients && list.Contains(address)
 	})

@@ -21,7 +21,7 @@ func (e *explainer) explainPassthrough(listener model.Listener) bool {
 	}
 	routingModel := e.Result.Model
 	name := strings.TrimSuffix(strings.ToLower(e.input.urlHost), ".")
-	host := e.ingressHost(name, model.ClassName(e.Class))
+	host := e.ingressHost(name, model.ClassName(e.Class)) // the virtual host with this name, or with its wildcard
 	if host == nil || !host.Passthrough {
 		return false
 	}
@@ -38,6 +38,7 @@ func (e *explainer) explainPassthrough(listener model.Listener) bool {
 		e.addPassthroughBackend(stream)
 	}
 	client := e.input.client
+	// Sources is the stream's IP allow-list, and nil allows all clients.
 	clientAllowed := stream.Sources == nil || slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) })
 	e.Outcome = Failure
 	switch {
@@ -64,7 +65,7 @@ func (e *explainer) addPassthroughBackend(s *model.Stream) {
 	if upstream == nil {
 		return
 	}
-	// An upstream ID has the form "namespace/service/port", optionally followed by "#" and a suffix.
+	// An upstream ID has the form "namespace/service/port", optionally followed by "#" and a suffix. Extract the service and the port.
 	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
 	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
 	e.Upstream = streamUpstream(string(s.Upstream), upstream)

@@ -32,7 +32,7 @@ func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQ
 // The explainer reads e.input, the user's query, and e.Result, the built configuration, which is nil before the first build. It writes
 // the explanation into its own fields: Outcome, and for a failure the code Reason and the sentence Why.
 func (e *explainer) explainConnection(ctx context.Context) {
-	e.Outcome = Failure
+	e.Outcome = Failure // the default, which is replaced if the connection succeeds
 	if e.Result == nil {
 		e.Reason = NotLoaded
 		e.Why = "TCP and UDP services are served as they were, and cannot be explained yet"
@@ -45,6 +45,7 @@ func (e *explainer) explainConnection(ctx context.Context) {
 		if e.explainTLSRoute(ctx, port) {
 			return
 		}
+		// The port has no TLS listener for this connection, so it is one of the proxy's HTTP or HTTPS listeners.
 		if port != nil {
 			listener = cmp.Or(listener, &model.Listener{Scheme: port.Scheme, Address: port.Address})
 		}
@@ -94,11 +95,12 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they
 	// are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.StreamsWithoutEndpoints) {
-		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
+		isTLSRoute := len(s.ServerNames) > 0 // explainConnection handles TLSRoutes separately
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
 		}
-		isIngressPassthrough := s.ServerName != "" // an Ingress with ssl-passthrough, which has a single server name
+		// ServerName is another field than ServerNames. It is set for an Ingress with ssl-passthrough.
+		isIngressPassthrough := s.ServerName != ""
 		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
 		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
 			return s, nil
@@ -155,7 +157,7 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 	e.Filters = services.Features(stream) // e.Filters holds lines of text that describe how the connection is treated
 	e.Source = &Source{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}
 	if stream.Listener != "" { // The stream belongs to a Gateway.
-		e.addSource(*e.Source)
+		e.addSource(*e.Source) // sets e.Source again, and adds where the object was read from
 		e.addGatewayListener(stream.Listener)
 		e.Filters = append(e.Filters, services.Targets(stream)...)
 	}
@@ -180,9 +182,10 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 	}
 }
 
-// decideStreamOutcome sets the reason why a connection fails, or else replaces the outcome Failure by Backend.
+// decideStreamOutcome decides whether the connection succeeds. e.Outcome is Failure on entry. If the connection fails, the function sets
+// the reason, and otherwise it changes the outcome to Backend.
 func (e *explainer) decideStreamOutcome(stream *model.Stream, service *services.Service) {
-	e.Why = service.Reason
+	e.Why = service.Reason                                      // the service's own explanation of its state, unless a case below replaces it
 	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a stream has no deny list
 	switch {
 	case !allowedClients.Contains(e.input.client):
@@ -191,7 +194,7 @@ func (e *explainer) decideStreamOutcome(stream *model.Stream, service *services.
 		if e.input.clientOmitted {
 			e.addHint("name the address of a client with --client")
 		}
-	case service.Upstream == "": // It has no usable backend.
+	case service.Upstream == "": // The service has no usable backend.
 		e.Reason = RouteUnavailable
 	case service.State == services.Refusing:
 		e.Reason = NoEndpoints

@@ -38,8 +38,8 @@ func invalidQuery(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrInvalidQuery, fmt.Sprintf(format, args...))
 }
 
-// placeholderIP returns an address that is reserved for documentation (RFC 5737, RFC 3849). It is IPv6 if sameFamilyAs is, and
-// otherwise IPv4.
+// placeholderIP returns an address that is reserved for documentation (RFC 5737, RFC 3849). The result is an IPv6 address if sameFamilyAs
+// is an IPv6 address, and otherwise an IPv4 address.
 func placeholderIP(sameFamilyAs netip.Addr) netip.Addr {
 	if sameFamilyAs.Is6() {
 		return netip.MustParseAddr("2001:db8::1")
@@ -59,7 +59,7 @@ type parsedQuery struct {
 	urlHost       string // the URL's host without its port and brackets
 	hostHeader    string // the Host header that follows from the URL
 	port          uint16 // 0 if the URL has no port
-	target        string
+	target        string // the path and query
 	method        string
 	header        []string
 	client        netip.Addr
@@ -67,7 +67,7 @@ type parsedQuery struct {
 	hostIsIP      bool       // urlHost is an IP address
 	clientOmitted bool       // the user gave no client IP, so client is a placeholder
 
-	transport model.Transport // "" for HTTP
+	transport model.Transport // TCP or UDP, or "" for HTTP
 }
 
 // parse validates the query. It splits the URL by hand, because the path and query must reach the proxy unchanged, even if they are
@@ -186,7 +186,7 @@ func (p parsedQuery) hostName() string {
 	return p.serverName()
 }
 
-// parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
+// parseAddresses sets the client IP from client, and the destination IP from address. Both arguments may be empty.
 func (p *parsedQuery) parseAddresses(client, address string) error {
 	destination, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
 	isPlainIP := err == nil && destination.Zone() == ""

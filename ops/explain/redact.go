@@ -11,7 +11,7 @@ import (
 // that also appear in the URL that the user passed to `headgate explain` stay visible, because the user already knows them.
 func (e *explainer) redactURL(text string) string {
 	userURL := string(e.input.scheme) + "://" + e.input.hostHeader + e.input.target
-	decoded := unescapeIfValid(userURL)
+	decoded := unescapeIfValid(userURL) // the decoded forms of what the user has typed; only used for searching
 	// probeResult says how the proxy has handled a simulated request for the user's URL.
 	if r := e.probeResult.Router; r != nil {
 		decoded += " " + r.Path // a rewrite takes its capture groups from this normalised path

@@ -5,12 +5,12 @@ import (
 	"net/netip"
 )
 
-// WithDNSLookup calls explain, which says how the gateway would handle the request q, and uses DNS if the result is only a guess.
-// That happens for a URL such as tcp://db.example:5432, because TCP and UDP services on the same port differ only in their IP address.
-// The result then has the hostname in Unresolved.
+// WithDNSLookup explains the request q by calling explain, and improves the result with DNS if it is only a guess.
 //
-// WithDNSLookup then calls explain again for each of the name's first maxListed addresses, until it finds a service.
-// If it finds none, it returns the guess, because the name may point to a router in front of this host.
+// The result is a guess for a URL such as tcp://db.example:5432, because TCP and UDP services on the same port differ only in their IP
+// address. The result then has the hostname in Unresolved. WithDNSLookup resolves that name, and calls explain again for each address (at
+// most maxListed), until it finds a service. If it finds none, it returns the guess, because the name may point to a router in front of
+// this host.
 func WithDNSLookup(
 	q Query, explain func(Query) (Explanation, error), lookup func(name string) ([]netip.Addr, error),
 ) (Explanation, error) {

@@ -89,7 +89,8 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot) // adds the plugins in the host's plugin folder
 	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
 	snapshot, _ = acme.WithStoredCertificates(assemble.PathsOf(c).ACME, snapshot)
-	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no earlier values to fall back on.
+	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no last good values to fall back on (Kept is empty),
+	// and no nginx to verify the settings (nil).
 	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config
 	options := routing.BuildOptions(c)
@@ -111,7 +112,8 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	if err != nil {
 		return Output{}, err
 	}
-	// Redacted and Concealed both find the secrets, and redact.Blank replaces each with a fixed placeholder.
+	// nginxconf.Redacted finds the secrets in nginx.conf, and luastate.Concealed finds those in the state. redact.Blank replaces each with a
+	// fixed placeholder.
 	output := Output{
 		NginxConf: string(nginxconf.Redacted(conf.Text, redact.Blank)),
 		State:     luastate.Concealed(luastate.NewEncoder().Encode(result.Model), redact.Blank),
@@ -142,7 +144,7 @@ func detectLayout(ctx context.Context, c config.Config) nginxconf.Layout {
 		Certificate: defaultcert.Files{Certificate: filepath.Join(c.StateDir, "default.crt"), Key: filepath.Join(c.StateDir, "default.key")},
 	}
 	search := assemble.NginxSearch(c)
-	// Do not run the nginx binary as root if the daemon's account exists.
+	// If this process is root and the daemon's account exists, run the nginx binary under that account.
 	if a, ok := account.Find("", account.Daemon); ok && os.Geteuid() == 0 {
 		search.RunAs = a.Credential()
 	}

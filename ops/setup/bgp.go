@@ -41,6 +41,7 @@ func (r Routers) ApplyTo(bgp config.BGP) (config.BGP, error) {
 	}
 	bgp.Peers = nil
 	for _, address := range r.Addresses {
+		// Clear the settings that belong to one particular router.
 		peer.Name = ""
 		peer.Hosts = nil
 		peer.Interface = ""
@@ -66,7 +67,7 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 		out.Peers[i].Source = ""
 	}
 	for _, a := range bgp.Advertisements {
-		// Drop an advertisement that selects only pools. Without its pools, it would select every address.
+		// Keep an advertisement unless it selects only pools. With its pools removed, such an advertisement would select every address.
 		if len(a.VIPs) > 0 || len(a.Pools) == 0 {
 			a.Pools = nil
 			out.Advertisements = append(out.Advertisements, a)
@@ -75,9 +76,9 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 	return out
 }
 
-// InterfaceHints returns addresses from which the caller can choose the network interface for the VIPs: the right interface is in the
-// same subnet. These are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is the first directly
-// connected router, or all routers if none is directly connected.
+// InterfaceHints returns addresses from which the caller can choose the network interface for the VIPs: the right interface is in the same
+// subnet as these addresses. Normally, they are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is
+// the address of the first directly connected router, or those of all routers if none is directly connected.
 func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
 	announcedByARP := config.Config{VIP: vips, BGP: bgp}.OnLinkVIPs()
 	for _, g := range announcedByARP.All() {
@@ -91,7 +92,7 @@ func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
 		if p.Address == "" { // an unnumbered peer, which is identified by its interface
 			continue
 		}
-		if _, err := InterfaceOf(interfaces, p.Address); err == nil {
+		if _, err := InterfaceOf(interfaces, p.Address); err == nil { // The router is in the subnet of a local interface.
 			return []string{p.Address}
 		}
 		addresses = append(addresses, p.Address)

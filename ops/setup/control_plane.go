@@ -12,7 +12,7 @@ import (
 
 // ParseControlPlane parses the value of --control-plane, which sets up a load balancer for the Kubernetes API servers. The value has
 // the form VIP=NODES, such as "192.0.2.9=192.0.2.21,192.0.2.22". The VIP (virtual IP address) may have a port. The result is nil if
-// neither a value nor extra ports are given. Answers.BuildConfig validates the addresses later.
+// neither a value nor extra ports are given. The addresses are validated later, when the whole configuration is built.
 func ParseControlPlane(value string, extraPorts []int) (*config.ControlPlane, error) {
 	if value == "" && len(extraPorts) == 0 {
 		return nil, nil

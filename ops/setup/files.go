@@ -125,6 +125,7 @@ func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) er
 	if _, err := statefile.WriteBackup(path, old); err != nil {
 		return err
 	}
+	// writeGossipSecret never overwrites a file, so remove the old one first.
 	if err := os.Remove(path); err != nil {
 		return fmt.Errorf("replace the secret: %w", err)
 	}
@@ -148,7 +149,7 @@ func grantGroupRead(path string) error {
 	}
 	g, err := user.LookupGroup(unixGroup)
 	if err != nil || os.Geteuid() != 0 {
-		return nil //nolint:nilerr // whoever runs the daemon owns the file
+		return nil //nolint:nilerr // without the group or without root, the user who runs the daemon owns the file
 	}
 	gid, err := strconv.Atoi(g.Gid)
 	if err != nil {

@@ -23,8 +23,8 @@ type Join struct {
 	Cluster string // the name of the group of hosts
 	// Peers are the addresses of the hosts, as in gossip.members.
 	Peers []string
-	// Addresses are single virtual IP addresses (VIPs), and Groups are sets of VIPs that move together. The join string omits their
-	// network interface, which differs per host.
+	// Addresses are single virtual IP addresses (VIPs), and VIPGroups are sets of VIPs that move together. The join string omits their network
+	// interface, which differs per host.
 	Addresses []string
 	VIPGroups []config.VIPGroup
 	// GossipPort and VIPPort are the ports of the settings gossip.listen and vip.listen.

@@ -101,7 +101,7 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 		return cfg, errors.New(
 			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
-	if len(cfg.VIP.All()) == 0 && len(a.Peers) > 0 {
+	if len(cfg.VIP.All()) == 0 && len(a.Peers) > 0 { // All returns every group of VIPs.
 		return cfg, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
 	}
 	if len(cfg.VIP.All()) == 0 && len(cfg.BGP.Peers) > 0 {

@@ -22,7 +22,8 @@ import (
 
 func policy() *snapshot.Meta { return &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}} }
 
-// Read reads the value of a block from YAML. The outcome has the block's filters and problems.
+// Read parses the value of a block from the YAML in text. kind describes the filter to which the block belongs. The outcome has the block's
+// filters and problems.
 func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
 	t.Helper()
 	asJSON, err := yaml.YAMLToJSON([]byte(text))
@@ -38,7 +39,7 @@ func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
 	return b.Outcome
 }
 
-// Refuses checks that a block is invalid, and that one of its problems, written as "FIELD: MESSAGE", contains a text.
+// Refuses checks that the block in text is invalid, and that one of its problems, written as "FIELD: MESSAGE", contains want.
 func Refuses(t testing.TB, kind filter.Kind, text, want string) {
 	t.Helper()
 	outcome := Read(t, kind, text)
@@ -61,9 +62,10 @@ type World struct {
 	// A test can set the embedded World to supply methods that this fake does not implement.
 	filter.World
 	Secrets, ConfigMaps map[string]map[string]string
-	// Fetched is returned for every identity provider.
+	// Fetched is the data that the method Provider returns for every identity provider.
 	Fetched *snapshot.Provider
 
+	// Shared holds the values that filters have shared, by name.
 	Shared   map[string]any
 	Problems []problem.Problem
 }
@@ -113,7 +115,8 @@ func (w *World) Pushed(t testing.TB, kind filter.Kind, text string) (lines []byt
 
 func (w *World) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 
-// Secret returns a Secret from w.Secrets. If it is missing, the error names the referencing field s and the expected content.
+// Secret returns a Secret from w.Secrets. If it is missing, the error names s, the policy's field that references the Secret, and content,
+// which describes what the Secret should hold.
 func (w *World) Secret(ref claim.Ref, s claim.Setting, content string) (*snapshot.Secret, error) {
 	entries, found := w.Secrets[ref.Name]
 	if !found {
@@ -149,7 +152,7 @@ func (w *World) ResolveRemoteURL(url *claim.URL, _ claim.Setting) (model.Remote,
 	}, nil, nil
 }
 
-// IdentityProviderUpstream is like Remote, but returns only the upstream's ID, and turns the error into a problem.
+// IdentityProviderUpstream is like ResolveRemoteURL, but returns only the upstream's ID, and turns the error into a problem.
 func (w *World) IdentityProviderUpstream(url *claim.URL, s claim.Setting) (model.UpstreamID, []problem.Problem) {
 	to, _, err := w.ResolveRemoteURL(url, s)
 	if err != nil {

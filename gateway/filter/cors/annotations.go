@@ -31,7 +31,7 @@ const (
 // fromIngress adds the filter if CORS is enabled. Without cors-allow-origin, all origins are allowed.
 // If that annotation has only invalid entries, no origin is allowed, whereas ingress-nginx would allow all.
 func fromIngress(in *filter.Ingress) {
-	s := annotations.Get[settings](in.Values)
+	s := annotations.Get[settings](in.Values) // the values that the annotations of declareAnnotations have parsed
 	if !s.Enabled {
 		return
 	}
@@ -62,7 +62,8 @@ func parseOrigin(word string) (string, error) {
 	return origin, nil
 }
 
-// nameListParser returns the Parse function for a comma-separated list of methods or headers that must match pattern.
+// nameListParser returns the Parse function for a comma-separated list of methods or headers that must match pattern. field selects where
+// in the settings the value is stored.
 func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
 	return func(value string, into *settings) error {
 		value = strings.Join(strings.Fields(value), " ")
@@ -76,7 +77,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 }
 
 // declareAnnotations lists the CORS annotations. Doc, Values, Default and Example are documentation, and Risk is the level as in
-// ingress-nginx's annotations-risk-level. Family ties the annotations together: each Parse writes into the same copy of the defaults.
+// ingress-nginx's annotations-risk-level. annotations.Family, at the end, ties them together: each Ingress gets one copy of the default
+// settings, and each Parse function writes into that copy.
 func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",

@@ -48,7 +48,8 @@ type Filter struct {
 
 func (Filter) Kind() string { return "cors" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional lets a route be served without this filter for a while. That happens if the filter needs a change of nginx.conf, until nginx has
+// been reloaded.
 func (Filter) Optional() bool { return true }
 
 // Describe lists the settings for display to users, under their Gateway API or annotation names. Add takes a name, a value and the

@@ -18,8 +18,10 @@ const defaultRuleMaxAge = 5
 // ruleOrigin matches "*", or a scheme with a host and an optional port. The host may be "*", or start with "*.".
 var ruleOrigin = regexp.MustCompile(`^(\*|https?://(\*|(\*\.)?[a-z0-9.-]{1,253})(:[0-9]{1,5})?)$`)
 
-// fromRule validates the CORS filter of an HTTPRoute rule, and adds it to the rule. r.Refuse reports an invalid field, whose path is
-// relative to the filter, and makes the rule respond with 500. filter.Tokens validates a list of method or header names in the same way.
+// fromRule validates the CORS filter of an HTTPRoute rule, and adds it to the rule.
+//
+// r.Refuse reports an invalid field, and makes the rule respond with 500. Its first argument is the field's path, relative to the filter.
+// filter.Tokens and r.CheckMaxLength call r.Refuse themselves, for an invalid method or header name and for a list that is too long.
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPCORSFilter) {
 	join := func(names []string) string {
 		if slices.Contains(names, "*") {

@@ -9,13 +9,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxAliasPaths limits the aliases of a host multiplied by its paths. Each alias builds all paths again, and the changes of all other
-// objects wait for that build.
+// maxAliasPaths limits the number of a host's aliases multiplied by the number of its paths. All paths are built again for each alias, and
+// the changes of all other objects wait for that build.
 const maxAliasPaths = 32768
 
-// readAliases adds extra host names from two annotations: server-alias applies to the first named host of the Ingress,
-// and from-to-www-redirect to every named host. For example, the latter gives example.com the alias www.example.com, which redirects
-// to it. in.values holds the parsed annotations, and in.Hosts the hosts of the Ingress's rules.
+// readAliases adds extra hostnames from two annotations. server-alias applies to the first named host of the Ingress. from-to-www-redirect
+// applies to every named host: for example, it gives example.com the alias www.example.com, which redirects to example.com.
+//
+// in parses one Ingress. in.values holds its parsed annotations, and in.Hosts the hosts of its rules.
 func (in *parser) readAliases() {
 	if in.Canary != nil { // A canary Ingress only shares the hosts of its main Ingress.
 		return
@@ -23,7 +24,7 @@ func (in *parser) readAliases() {
 	serverAliases := in.values.Aliases.Entries
 	for i := range in.Hosts {
 		host := &in.Hosts[i]
-		if host.Name == model.AnyHost {
+		if host.Name == model.AnyHost { // a rule without a hostname
 			continue
 		}
 		if in.values.FromToWWW {

@@ -9,6 +9,7 @@ import (
 // annotations and its TLS settings from the main Ingress, so its own are removed here. Call the returned function after the remaining
 // annotations have been read. If the Ingress is not a canary, neither step does anything.
 func (in *parser) prepareCanary(reader *annotations.Reader) (complete func()) {
+	// OfCanary returns the annotations that take effect on a canary. hasAccessControl is true if one of the removed ones restricts access.
 	effectiveAnnotations, hasAccessControl := reader.OfCanary(in.src.Annotations)
 	if effectiveAnnotations == nil { // The Ingress is not a canary.
 		return func() {}

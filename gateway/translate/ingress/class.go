@@ -11,11 +11,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides which Ingresses headgate serves. The reader embeds the configuration (Source), such as ControllerNames and
-// IngressClass. A "listed" class is one that headgate.yaml names in ingressClasses, and is served whichever controller it has.
+// This file decides which Ingresses headgate serves. Its methods belong to reader, which translates Ingresses. Exported fields such as
+// r.ControllerNames and r.IngressClass are settings from headgate.yaml, which the reader embeds as a Source.
 //
-// Two records list the Ingresses that have been served without a class: r.classless is this host's own record, and
-// r.lastSnapshot.Classless is the record that all edge hosts (the machines that run headgate) share.
+// A "listed" class is a class that headgate.yaml names in ingressClasses. headgate serves it, whichever controller its IngressClass names.
 
 // The default controller name and class name of ingress-nginx. With Source.TakeOver, headgate serves them too.
 const (
@@ -25,7 +24,7 @@ const (
 
 // classes records which of the cluster's IngressClasses headgate serves.
 type classes struct {
-	isOursByName map[string]bool // by name; false if the class belongs to another controller
+	isOursByName map[string]bool // has every IngressClass; the value is false if the class belongs to another controller
 	// defaultClass is the cluster's default IngressClass if headgate serves it, and nil otherwise.
 	defaultClass *snapshot.IngressClass
 	// hasDefault is set if any class is the default, ours or not.
@@ -42,7 +41,8 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 			continue
 		}
 		c.hasDefault = true
-		// If several classes are marked as default, the API server picks the newest, and then the first by name.
+		// If several classes are marked as default, the API server picks the newest, and then the first by name. The list is sorted by name, so
+		// the earlier class stays in a tie.
 		isNewest := c.defaultClass == nil || class.Created.After(c.defaultClass.Created)
 		if ours && isNewest {
 			c.defaultClass = class
@@ -56,7 +56,7 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	src := ingressOf(c)
 	if hasClass(src) {
-		r.classless.forget(src.Key)
+		r.classless.forget(src.Key) // r.classless records the Ingresses that this host serves without a class.
 	}
 	// The administrator has excluded this Ingress from its class.
 	if class := r.listedClassOf(src); class != nil && slices.Contains(class.Except, src.Key) {
@@ -66,10 +66,10 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		return r.ownsByClassName(c, *name)
 	}
 	if value := src.Annotations[annotations.IngressClass]; value != "" {
-		return c.ListedClass != "" || r.isOurClassName(value), nil
+		return c.ListedClass != "" || r.isOurClassName(value), nil // ListedClass is set if the Ingress belongs to a listed class.
 	}
-	// The Ingress has no class. Serve it if the configuration asks for that, globally or for a listed class, or if it comes
-	// from `headgate apply`.
+	// The Ingress has no class. Serve it if the configuration asks for such Ingresses, either globally or for one listed class. Also serve it
+	// if it comes from `headgate apply`, which Applied reports.
 	class := r.listedClassForClassless()
 	listedClassTakesIt := class != nil && class.WithoutClass
 	if r.WatchWithoutClass || listedClassTakesIt || c.Meta.Applied() {
@@ -104,8 +104,8 @@ func hasClass(in *snapshot.Ingress) bool {
 }
 
 // ownsByDefault decides whether the default IngressClass makes headgate serve an Ingress that has no class.
-// In a cluster, the API server writes the default class into each new Ingress. So an Ingress without a class predates the default or has
-// lost its class, and may belong to another controller. headgate serves it only if it has served it before.
+// In a cluster, the API server writes the default class into each new Ingress. So an Ingress without a class is older than the default
+// class, or has lost its class, and may belong to another controller. headgate serves such an Ingress only if it has served it before.
 func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	defaultClass := r.classes.defaultClass
 	if defaultClass == nil {
@@ -116,6 +116,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 		r.classless.add(c.Meta.Key)
 		return true, nil
 	}
+	// r.classless is this host's own record of such Ingresses. lastSnapshot.Classless is the record that all edge hosts share.
 	wasServed := lastGood != nil || r.classless.has(c.Meta.Key) || r.lastSnapshot.Classless.Has(c.Meta.Key)
 	if !wasServed {
 		return false, nil
@@ -140,8 +141,9 @@ func (r *reader) ownsAfterDefaultWasDeleted(c *claim.Claim) (bool, []problem.Pro
 // defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
 // class does not exist.
 //
-// It returns false if a listed class is missing too. Suppose that the listed class "internal", which has a private address, was the
-// default. Without it, its Ingresses would be served on the shared addresses, which may be public.
+// It returns false if a listed class is missing too, because the deleted default may have been that class. Suppose that the listed class
+// "internal", which has a private address, was the default. If headgate kept serving its Ingresses, they would move to the shared
+// addresses, which may be public.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
 		_, exists := r.classes.isOursByName[name]
@@ -161,8 +163,9 @@ func (r *reader) defaultWasDeleted() bool {
 
 // isRecordedAsServed reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
-	// An older headgate release does not record its Ingresses. The shared record then has All set, and Has is true for every key.
-	// That is good enough while our class is the default, but without a default we require that this very Ingress was recorded.
+	// If some host runs an older headgate release that does not record its Ingresses, the shared record has All set, and Has is true for every
+	// key. ownsByDefault accepts that, because our class is the default there. Without a default class, this very Ingress must have been
+	// recorded.
 	shared := r.lastSnapshot.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost

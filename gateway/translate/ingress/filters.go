@@ -21,7 +21,7 @@ func (in *parser) readFilters() {
 	// Snippets are annotations with raw nginx directives. A directive that has an equivalent annotation is merged into in.values.
 	in.translateSnippets()
 	values := &in.values
-	settings := values.Settings // copy it, so that the result does not keep the whole parser in memory
+	settings := values.Settings // Copy the settings, because a pointer into in.values would keep the whole parser in memory.
 	in.settings = &settings
 	in.filters = &claim.Filters{
 		KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget,
@@ -38,7 +38,7 @@ func (in *parser) readFilters() {
 	}
 	in.IngressTLS.Passthrough = values.Passthrough
 	in.IngressTLS.Ciphers = values.Ciphers
-	// Let each kind of filter, such as CORS or authentication, read its own annotations.
+	// Let each kind of filter, such as CORS or authentication, read its own annotations. The package all lists these kinds.
 	in.filterInput().Read(all.Kinds())
 	in.addSnippets()                 // adds a filter for the remaining snippet directives, such as "return 403"
 	in.UnmatchedFilters = in.filters // the filters for requests that match none of the paths

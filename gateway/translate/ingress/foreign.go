@@ -9,13 +9,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// readForeign handles "foreign" annotations, which were written for other ingress controllers such as Kong or Traefik.
-// If one of them restricts access, the Ingress fails closed (FailClosedReason is set), because headgate cannot enforce it.
-// The function also attaches the policies that headgate.yaml defines for the Ingress, which may replace such annotations.
+// readForeign handles "foreign" annotations, which were written for other ingress controllers such as Kong or Traefik. If one of them
+// restricts access, the Ingress fails closed (FailClosedReason is set), because headgate cannot enforce it.
 //
-// The results go into in.Claim, the parsed form of the Ingress. A "finding" describes one foreign annotation, and mapper.Entries holds
-// the policies of headgate.yaml. For example, an Ingress that references a Traefik BasicAuth Middleware responds with 503 until one of
-// those policies declares that it replaces the Middleware.
+// The function also attaches the policies that headgate.yaml defines for the Ingress (mapper.Entries), which may replace such annotations.
+// For example, an Ingress that references a Traefik BasicAuth Middleware responds with 503 until one of those policies declares that it
+// replaces the Middleware.
+//
+// A "finding" describes one foreign annotation. The results go into in.Claim, the parsed form of the Ingress.
 func (in *parser) readForeign(mapper foreign.Mapper) {
 	allAnnotations := ingressOf(in.Claim).Annotations
 	findings := in.reader.foreign.Read(in.Key(), allAnnotations)
@@ -26,12 +27,13 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 		followsOldGateway := mapper.FollowOldGateway
 		in.AssumesStringPrefixes = followsOldGateway && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
-	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
-	// Replace returns the findings that remain. Aliases let a policy target an object indirectly, such as a Gateway through its class.
+	// Replace returns the findings that no policy replaces, and the policies that replace the others. An Ingress needs no TargetAliases, which
+	// let a policy target an object indirectly, such as a Gateway through its class.
 	findings, replacements := mapper.Replace(findings, foreign.TargetAliases{})
+	// Attach the policies that target this Ingress, and the replacements.
 	in.Policies = edgepolicy.RefsForTarget(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
-	// The administrator or the author may accept that the remaining annotations are not enforced.
+	// The administrator or the author of the Ingress may accept that the remaining annotations are not enforced.
 	in.IgnoresForeignPolicies = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations)
 	if in.IgnoresForeignPolicies {
 		foreign.AcceptRisk(findings)

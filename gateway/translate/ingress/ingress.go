@@ -53,8 +53,8 @@ type Source struct {
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off.
 	IgnoreSnippets bool `json:"IgnoreSnippets"`
-	// AllowedResponseHeaders applies with IgnoreSnippets. Only these response headers can then be set by the headgate.io annotations
-	// that are offered in place of snippets.
+	// AllowedResponseHeaders matters only if IgnoreSnippets is set. headgate offers its own annotations (headgate.io/…) in place of
+	// snippets, and those may then set only the response headers in this list.
 	AllowedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
@@ -83,7 +83,7 @@ func (s Source) newReader() *reader {
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {
-		// Validating the configuration should have caught this. Non-nil but empty values mean that authentication is required
+		// Validating the configuration should have caught this error. Set empty values instead of nil. They mean that authentication is required
 		// but has no server, so the paths fail closed.
 		options.GlobalAuth = &annotations.Values{}
 	} else if len(s.GlobalAuth) > 0 {
@@ -148,8 +148,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 
-// Keep exports the state that must survive a restart: the Ingresses that are served without a class, and the given last good versions,
-// which the cluster no longer has after an invalid edit.
+// Keep exports the state that must survive a restart. That is the list of Ingresses that are served without a class, and versions: the last
+// good versions of Ingresses, which the cluster has lost through an invalid edit.
 func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
 	for _, c := range versions {
 		into.Ingresses = append(into.Ingresses, ingressOf(c))

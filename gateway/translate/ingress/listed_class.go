@@ -40,7 +40,8 @@ type listedClass struct {
 	reader *reader
 }
 
-// hostClass returns the name that separates the class's hosts from other hosts, or "" if the class uses the shared addresses.
+// hostClass returns the class name that becomes part of the key of each host, and so keeps the hosts of this class apart from other hosts
+// with the same name. It returns "" if the class uses the shared addresses.
 func (c *Class) hostClass() model.ClassName {
 	if !c.OwnAddresses {
 		return ""
@@ -82,7 +83,8 @@ func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 	return r.listedClassForClassless()
 }
 
-// listedClassForClassless returns the listed class that gets the Ingresses without a class, or nil.
+// listedClassForClassless returns the listed class that gets the Ingresses without a class, or nil. That is the class with WithoutClass, or
+// else the cluster's default IngressClass if it is listed.
 func (r *reader) listedClassForClassless() *listedClass {
 	for _, class := range r.listedClasses {
 		if class.WithoutClass {
@@ -96,10 +98,12 @@ func (r *reader) listedClassForClassless() *listedClass {
 	return r.findListedClass(r.classes.defaultClass.Name)
 }
 
-// rereadClassless parses the Ingresses without a class again, after the default IngressClass has moved them to another class.
+// rereadClassless parses the Ingresses without a class again, after a change of the default IngressClass has moved them to another class.
+// It passes each new claim to change.
 func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
 	for _, src := range s.Ingresses {
-		// The draft, which is a newer version with a mistake, is parsed too, so its class also counts.
+		// If the manifest of an Ingress has a mistake, src is its last good version, and src.Draft is the readable part of the new version. Both
+		// are parsed, so the Ingress is affected if either has no class.
 		draft, hasDraft := src.Draft.(*snapshot.Ingress)
 		draftIsClassless := hasDraft && !hasClass(draft)
 		if !hasClass(src) || draftIsClassless {
@@ -112,11 +116,13 @@ func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *c
 // variable $remote_addr, or a geo block.
 var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
 
-// requireClientIP makes an Ingress fail closed if it restricts access by client IP, but its class only sees the address of a proxy.
+// requireClientIP makes an Ingress fail closed if it restricts access by client IP, although the requests of its class come through a proxy
+// that hides the client IP. in parses that Ingress.
 func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return
 	}
+	// Collect the nginx snippets from the annotations of the Ingress, and from the global settings.
 	annotated := in.snippetAnnotations()
 	global := in.reader.GlobalSnippets
 	snippetTexts := []string{annotated.Server, annotated.Configuration, global.HTTP, global.Server, global.Location}

@@ -76,13 +76,13 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	if !has {
 		return r.parse(src)
 	}
-	// If there has never been a good version (OnlyDraft), the claim stays empty and invalid.
+	// Start with an empty, invalid claim. It remains if there has never been a good version (OnlyDraft).
 	c := r.newParser(src).Claim
 	c.InvalidReason = "its manifest has a mistake"
 	if !src.OnlyDraft() {
 		c = r.parse(src)
 	}
-	if !hasClass(draft) { // the mistake may have removed the class, so copy it from the served version
+	if !hasClass(draft) { // The mistake may have removed the class, so give a copy of the draft the class of the served version.
 		draft = new(*draft)
 		draft.Spec.IngressClassName = src.Spec.IngressClassName
 		draft.Annotations = maps.Collect(maps.All(draft.Annotations)) // Unlike maps.Clone, this copy is never nil.
@@ -96,7 +96,7 @@ func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Proble
 
 // readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	// src differs from the original Ingress only for a canary. Do not apply the configured defaults to it, because it inherits them
+	// in.src differs from the original Ingress only for a canary. Do not apply the configured defaults to a canary, because it inherits them
 	// through its main Ingress.
 	if in.src != ingressOf(in.Claim) {
 		reader = reader.WithDefaults(annotations.Defaults{})
@@ -115,7 +115,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			if name == useRegex || name == rewriteTarget {
 				in.hasInvalidRegexAnnotation = true
 			}
-		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
+		// These kinds are only warnings: the name is unknown, the annotation has no effect, or a bad value was replaced by the default.
+		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted:
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))
 			}
@@ -124,7 +125,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	in.checkBackendTLSSecret()
 	in.IPAllowList = reader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.IPAllowList != nil && ranges != nil {
-		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil // the allow-list annotation, under its new and its old name
+		// Allow and Whitelist hold the allow-list annotation under its new and its old name. Without either, only a deny-list is set.
+		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
 	in.AccessFingerprint = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }

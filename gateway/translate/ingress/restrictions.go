@@ -10,7 +10,7 @@ import (
 // IP allow-list or global authentication. It finds them by parsing an empty Ingress, to which only the defaults apply.
 // It implements claim.Restricter.
 func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
-	// A Source holds the settings for reading Ingresses. A class may have its own Source, which then replaces the general one.
+	// A Source holds the settings for reading Ingresses. Use the general settings in s, unless the class has a Source of its own.
 	defaults := &s
 	for _, listed := range s.Classes {
 		if listed.Name == string(class) && listed.Defaults != nil {
@@ -20,7 +20,7 @@ func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 	parsed := defaults.newReader().newParser(&snapshot.Ingress{})
 	parsed.readFilters()
 	return claim.Restrictions{
-		IPAllowList:       parsed.IPAllowList,       // the IP allow-list
+		IPAllowList:       parsed.IPAllowList,
 		Checks:            parsed.filters.Checks,    // the filters that restrict access
 		ChecksFingerprint: parsed.AccessFingerprint, // a fingerprint of those filters
 		FailClosedReason:  parsed.FailClosedReason,  // why requests must fail closed, if the settings cannot be enforced

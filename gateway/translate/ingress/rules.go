@@ -90,7 +90,7 @@ func (in *parser) newPath(at claim.Position, value string) claim.Path {
 // reach the same backend through an unprotected path "/". So everything that begins with "/admin" returns 503 instead.
 func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool) {
 	field := pathField(p.Position) + ".path"
-	hasUsablePrefix := p.Value[0] == '/'
+	hasUsablePrefix := p.Value[0] == '/' // p.Value is never empty, because an empty path has become "/"
 	if !hasUsablePrefix || !in.restrictsAccess() {
 		in.addProblem(in.Problem(field, problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
 		return claim.Path{}, false
@@ -124,7 +124,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 }
 
 // isRegexPath reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
-// differs from the path.
+// differs from the path. A rewrite-target is parsed into RewriteURL if it is a URL with variables, and otherwise into RewriteTarget.
 func (in *parser) isRegexPath(m *claim.Match) bool {
 	// With an invalid value such as use-regex: "maybe", the path "/admin/.*" is still treated as a regex. As a literal it would match no real
 	// request, and another path, perhaps without access control, would serve /admin/users.

@@ -26,8 +26,9 @@ import (
 // A parser translates one Ingress (in.src). in.values has its parsed annotations, in.reader has the gateway's configuration, and the
 // embedded Claim receives the result.
 
-// snippetAnnotations returns the snippet annotations of the original Ingress. The result also carries all other annotations, because the
-// translator handles the headgate.io annotations that replace common snippets, such as headgate.io/deny-paths, too.
+// snippetAnnotations returns the snippet annotations of the original Ingress, which differs from in.src for a canary. The result also
+// carries all other annotations, because the translator also handles the headgate.io annotations that replace common snippets, such as
+// headgate.io/deny-paths.
 func (in *parser) snippetAnnotations() snippet.Ingress {
 	all := ingressOf(in.Claim).Annotations
 	prefix := in.reader.annotations.Prefix()
@@ -39,7 +40,7 @@ func (in *parser) snippetAnnotations() snippet.Ingress {
 
 // restrictsBySnippet reports whether the Ingress's snippets may restrict access. It is used for canaries, whose snippets are not applied.
 func (in *parser) restrictsBySnippet() bool {
-	result := new(snippet.Translator).Translate(in.snippetAnnotations())
+	result := new(snippet.Translator).Translate(in.snippetAnnotations()) // The zero Translator has no global snippets.
 	if result == nil {
 		return false
 	}
@@ -80,14 +81,16 @@ func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	src.HasAuthURL = authServer != nil
 	// A sign-in URL counts as an error page, because it replaces the response 401.
 	hasSignInURL := authServer != nil && authServer.SignIn != ""
+	// annotations.Get returns the parsed annotations of one feature, which its type parameter selects.
 	src.HasErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
 	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
-	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
+	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != "" // PeerTLS holds the settings for TLS to the backend.
 	src.ModSecurityEnabled = annotations.Get[model.Firewall](values).Enabled
 	return src
 }
 
-// applyModSecuritySnippet merges modsecurity-snippet into the ModSecurity settings. ModSecurityEngine is the value of its SecRuleEngine.
+// applyModSecuritySnippet merges the annotation modsecurity-snippet into the ModSecurity settings. in.snippets.ModSecurityEngine is the
+// value of the snippet's SecRuleEngine directive.
 func (in *parser) applyModSecuritySnippet() {
 	values := &in.values
 	firewall := annotations.Get[model.Firewall](values)
@@ -95,7 +98,8 @@ func (in *parser) applyModSecuritySnippet() {
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.ModSecurityEngine == "on" {
 		firewall.Block = true
-		in.AccessFingerprint += " blocking" // A firewall that blocks is an access check; see addSnippetsToFingerprint.
+		// A firewall that blocks is an access check, so add it to the text that identifies the access checks of the Ingress.
+		in.AccessFingerprint += " blocking"
 	}
 	annotations.Put(values, firewall)
 }
@@ -163,6 +167,7 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 // applySnippetSetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
 // the annotation wins. The exception is proxy_ssl_verify, where the directive wins.
 func (in *parser) applySnippetSetting(setting snippet.Setting) {
+	// f is the finding that is reported if the setting cannot be applied.
 	f := snippet.Finding{Source: setting.Source, Global: setting.Global}
 	if in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify {
 		if !setting.Global {
@@ -190,10 +195,10 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	if strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
 		backendTLS := in.values.PeerTLS
 		backendTLS.WithoutSecret = true
-		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
+		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost // makes each rule use its own host as the server name
 	}
 	if usesRuleHost {
-		// In the summary for `headgate explain`, replace the last word, which is the variable, with the host.
+		// The summary is a line for `headgate explain`, and ends with the variable, such as $host. Replace that word with the host.
 		withoutLastWord := setting.Summary[:strings.LastIndex(setting.Summary, " ")+1]
 		setting.Summary = withoutLastWord + setting.Value + " (the host of each rule)"
 	}
@@ -202,9 +207,10 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 }
 
-// resolveBackendServerName handles "proxy_ssl_name $host". The name cannot vary by request, because each name needs its own
-// connection pool. But if every rule has a fixed host, $host is known for each rule. The result is then usesRuleHost, which later gives
-// each rule its own host, and the first host as a valid placeholder. Otherwise the value is returned unchanged.
+// resolveBackendServerName handles "proxy_ssl_name $host". The name cannot vary by request, because each name needs its own connection
+// pool. But if every rule has a fixed host, $host is known for each rule. In that case usesRuleHost is true, and a later step gives each
+// rule its own host. name is then the first rule's host, which only serves as a valid placeholder. In all other cases, the value is
+// returned unchanged.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
 	hostVariables := []string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}
@@ -225,7 +231,8 @@ func (in *parser) addSnippets() {
 	if snippets == nil {
 		return
 	}
-	// Snippets that have produced no rule need no filter. Rules.Routes is set if the rules may send a response or reroute a request.
+	// Snippets that have produced no rule need no filter. Summary has a line for each rule. Routes is set if the rules may send a response or
+	// reroute a request.
 	if len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}
@@ -234,8 +241,8 @@ func (in *parser) addSnippets() {
 	httpBlock.RateLimitStatus = cmp.Or(httpBlock.RateLimitStatus, in.reader.LimitRateStatus)
 	httpBlock.ConnectionLimitStatus = cmp.Or(httpBlock.ConnectionLimitStatus, in.reader.LimitInFlightStatus)
 	f := snippetfilter.New(snippets)
-	// In ingress-nginx, a restriction in server-snippet also covers the paths of other Ingresses on the host, and its author may rely on
-	// that. Name the annotation in the filter, for the later step that sees all Ingresses of the host.
+	// In ingress-nginx, a restriction in server-snippet also covers the paths of other Ingresses on the host, and its author may rely on that.
+	// Record the annotation in the filter, so that a later step can warn if the host has other Ingresses.
 	if snippets.RestrictsWholeHost {
 		f.HostWideRestrictionField = annotations.Field(in.annotationName(snippet.Server))
 	}

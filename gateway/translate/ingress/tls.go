@@ -9,8 +9,10 @@ import (
 	"headgate/gateway/problem"
 )
 
-// readTLS translates spec.tls of an Ingress. Hosts that are invalid, or that no rule serves, are ignored with a warning.
-// in.src is the Ingress, and in.Hosts already holds the hosts of its rules. The result goes into in.IngressTLS, its TLS settings.
+// readTLS translates spec.tls of an Ingress. Hosts that are invalid, or that no rule serves, are ignored with a warning. A "section" is one
+// entry of spec.tls.
+//
+// in.src is the Ingress, and in.Hosts already holds the hosts of its rules. The result goes into in.IngressTLS.
 func (in *parser) readTLS() {
 	var sections []claim.TLS
 	for i := range in.src.Spec.TLS {
@@ -29,8 +31,8 @@ func (in *parser) readTLS() {
 				section.Hosts = append(section.Hosts, name)
 			}
 		}
-		// If all hosts of the entry were ignored, it must not be mistaken for an entry without hosts, which applies to every host.
-		// Keep it in a separate list, because its certificate may still be valid for the hosts of the rules.
+		// A section whose hosts were all ignored must not be mistaken for a section without hosts, which applies to every host. Keep it in a
+		// separate list, because its certificate may still be valid for the hosts of the rules.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
 			in.IngressTLS.UnmatchedTLS = append(in.IngressTLS.UnmatchedTLS, section)
 			continue
@@ -45,6 +47,7 @@ func (in *parser) readTLS() {
 // For example, "*.example.com" covers a rule for shop.example.com. Aliases come from the annotation server-alias.
 func (in *parser) servesTLSHost(name model.HostName) bool {
 	hasRule := in.Host(name.In(in.Class)) != nil // hosts are looked up by name and Ingress class
+	// in.aliases has the aliases that were added to hosts, and in.values.Aliases the names in the server-alias annotation.
 	matchesAlias := in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers)
 	if hasRule || matchesAlias {
 		return true

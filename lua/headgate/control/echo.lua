@@ -7,6 +7,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- pcall ignores the error that occurs if another module has already declared these functions.
 pcall(ffi.cdef, "int dup(int fd); int close(int fd);")
 
 local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
@@ -20,11 +21,11 @@ local function can_accept()
     return fd >= 0 and C.close(fd) == 0
 end
 
---- Create the handler. It checks the revision before each echo, because a failed reload can reset the revision to 0
--- (no configuration) without replacing this worker.
+--- Create the handler. Before each echo, it checks that the worker can serve traffic. That includes the revision of the pushed
+-- configuration, because a failed reload can reset the revision to 0 (no configuration) without replacing this worker.
 -- @tparam table deps
 --   ngx: the nginx API
---   config: the settings from nginx.conf
+--   config: the settings from nginx.conf, in which `listeners` is the number of listeners
 --   meta: the shared dict that holds the current revision
 --   retired: returns true once a reload has replaced this worker
 -- @treturn function

@@ -2,6 +2,7 @@
 -- with the files on disk, and so notices an update of nginx, OpenSSL, LuaJIT or a Lua library.
 local _M = {}
 
+-- Maps the path of each loaded Lua library to the CRC-32 of its file.
 local lua_libraries = {}
 
 local function read(path)
@@ -14,7 +15,7 @@ local function read(path)
     return text
 end
 
---- Record the checksums of the Lua libraries. The master calls this when it has loaded all modules.
+--- Record the checksums of the Lua libraries. nginx's master process calls this when it has loaded all modules.
 -- headgate's own modules are left out, because the daemon replaces those with a reload.
 -- @tparam function crc32 ngx.crc32_long
 function _M.record(crc32)
@@ -31,9 +32,10 @@ end
 -- @treturn table for each path, true if the file was deleted or replaced after nginx had loaded it
 local function binaries()
     local replaced = {}
-    -- Match the executable mappings, such as "7f00-7f80 r-xp 0000 08:01 1234 /usr/lib/libssl.so.3 (deleted)".
+    -- Match the executable mappings, such as "7f00-7f80 r-xp 0000 08:01 1234 /usr/lib/libssl.so.3 (deleted)". The capture starts at the
+    -- first slash.
     for name in (read("/proc/self/maps") or ""):gmatch(" r%-xp [^/\n]+(/[^\n]+)") do
-        local path, deleted_suffixes = name:gsub(" %(deleted%)$", "")
+        local path, deleted_suffixes = name:gsub(" %(deleted%)$", "") -- the second result is 1 if the suffix was there, or else 0
         -- Skip anonymous memory, which has a path but no file on disk.
         if not path:find("^/memfd:") and not path:find("^/dev/zero") then
             replaced[path] = replaced[path] or deleted_suffixes > 0

@@ -48,8 +48,9 @@ function _M.current()
     if not has_required_symbols or not layout_matches.connection then
         return nil
     end
-    -- nginx's Lua module runs this phase on a fake connection. It has no socket, binary address or PROXY header, but it has a memory
-    -- pool and the client's address as text. Other values would mean that we read the wrong offsets, and must not follow c.ssl.
+    -- nginx's Lua module runs this phase on a fake connection. It has no socket, binary address or PROXY header, but it has a memory pool
+    -- and the client's address as text. Check these facts. If one is not true, we are reading at the wrong offsets, and following the
+    -- pointer c.ssl would not be safe.
     local c = ffi.cast("headgate_request *", get_request()).connection
     if c.fd ~= -1 or c.sockaddr ~= nil or c.proxy_protocol ~= nil then
         return nil
@@ -57,7 +58,8 @@ function _M.current()
     if c.pool == nil or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
         return nil
     end
-    -- The pointer to nginx's TLS state comes one word later in an nginx that is built with QUIC. The state begins with the SSL object.
+    -- c.ssl covers two words, because the pointer to nginx's TLS state comes one word later in an nginx that is built with QUIC. The first
+    -- field of that state is the SSL object.
     local tls_state = c.ssl[0]
     if tls_state == nil then
         tls_state = c.ssl[1]
@@ -93,8 +95,9 @@ function _M.client_hello(ssl)
     if C.SSL_has_pending(ssl) ~= 0 then
         return nil, "nginx has read data that follows the ClientHello"
     end
-    -- OpenSSL has no getter for the whole message, but its pointer to the cipher list points into the message. So we step back from
-    -- there to the start. To verify the result, we compare the message's `random` field with the value that OpenSSL reports.
+    -- OpenSSL has no getter for the whole message, but its pointer to the cipher list points into the message. So we step back from there
+    -- to the start. To verify the result, we compare the message's `random` field with the value that OpenSSL reports. Each getter below
+    -- stores a pointer in out[0], and returns a length.
     C.SSL_client_hello_get0_random(ssl, out)
     local random = ffi_string(out[0], RANDOM_BYTES)
     local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))

@@ -1,7 +1,7 @@
 --- Handles TLS handshakes on Gateway API listeners. It chooses the server certificates, requests client certificates,
 -- and hands the connections of stream listeners (such as TLS passthrough) to the separate stream process.
 --
--- A `port` describes one local address and port number. These fields are used here:
+-- A `port` describes one local address and port number that a Gateway or an Ingress class uses. These fields are used here:
 --   class   the Ingress class for which the address is reserved; such a port has no listeners
 --   shared  true if Ingresses are served there too
 --   tls     true if its listeners expect TLS
@@ -17,7 +17,7 @@ local _M = {}
 
 -- The maximum number of intermediate certificates between a client certificate and its CA.
 local VERIFY_DEPTH = 8
--- A connection that is handed over with this listener ID is closed.
+-- The stream process is told the listener ID of each connection that is handed over. With this ID, the connection is closed instead.
 local CLOSE_CONNECTION = ""
 
 -- "shop.example.com" gives "*.example.com".
@@ -75,9 +75,9 @@ end
 
 --- Create the handlers for the two TLS phases: the ClientHello phase, and then the certificate phase.
 --
--- Both phases take part in checking client certificates. A resumed TLS session skips that check, so each session must record which CAs
--- have verified it. The ClientHello handler binds the session to the listener's CA bundle (listener.authorities is the bundle's ID).
--- The certificate handler then has the client verified against the same bundle.
+-- Both phases take part in checking client certificates. A resumed TLS session skips that check, so each session must record which CAs have
+-- verified it. The ClientHello handler therefore "binds" the session to the listener's CA bundle, whose ID is listener.authorities. The
+-- certificate handler then has the client verified against the same bundle.
 -- @tparam table deps
 --   ssl: ngx.ssl
 --   listeners: looks up ports and listeners (listeners.lua)
@@ -86,8 +86,9 @@ end
 --   reject: function(reason), fails the handshake
 --   parsed: function(id, stamp), returns a parsed certificate
 --   has_hello_handler: true if nginx.conf has a ClientHello handler
--- @treturn table the functions certificate and hello. Each wraps the handler that Ingresses use in that TLS phase. The wrapped
---   handler receives the port of an Ingress class that has its own addresses, or nil on the shared addresses.
+-- @treturn table the functions `certificate` and `hello`. Each takes the handler that Ingresses use in its TLS phase, and returns a
+--   handler for both Gateways and Ingresses. The Ingresses' handler is called with the port if that is reserved for an Ingress
+--   class, and with nil on the shared addresses.
 function _M.new(deps)
     local ssl, listeners, connection = deps.ssl, deps.listeners, deps.connection
 
@@ -98,7 +99,7 @@ function _M.new(deps)
     -- @treturn string the normalized server name
     -- @treturn boolean whether the connection comes from `headgate explain`
     local function find_listener(read_server_name)
-        if not listeners:in_use(deps.state:stamp()) then
+        if not listeners:in_use(deps.state:stamp()) then -- there are no such ports at all
             return nil
         end
         local address, port_number, explaining = connection.destination()
@@ -156,8 +157,9 @@ function _M.new(deps)
                 return
             end
 
-            -- The configuration can change between the two phases. For example, the session was bound to CA bundle A, but the listener
-            -- now has bundle B or none. The session would later count as verified by A, so reject the handshake.
+            -- The configuration can change between the two phases. For example, the session was bound to CA bundle A, but the listener now
+            -- has bundle B or none. The session would later count as verified by A, so reject the handshake if the bound bundle,
+            -- connection.ca_bundle_id(), is not the one that is needed. Without a ClientHello handler, no session is ever bound.
             local ca_bundle_id = has_certificate and listener.authorities or nil -- nil if no client certificate is needed
             local must_check_binding = ca_bundle_id or deps.has_hello_handler
             if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then
@@ -199,7 +201,7 @@ function _M.new(deps)
                 end
                 return hand_over(listener.id or CLOSE_CONNECTION)
             end
-            if not listener and port.stream then
+            if not listener and port.stream then -- the port has stream listeners, but no listener has this server name
                 return hand_over(CLOSE_CONNECTION)
             end
             -- The connection stays in nginx, so OpenSSL may now read bytes beyond the ClientHello.

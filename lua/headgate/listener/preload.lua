@@ -11,7 +11,8 @@ local MIN_SLEEP_SECONDS, MAX_SLEEP_SECONDS = 0.001, 0.25
 -- The master delays a reload by at most this long. The workers parse the rest.
 local MASTER_SECONDS = 1
 
---- @tparam table deps
+--- Create the preloader, which has the functions in_master and tick.
+-- @tparam table deps
 --   meta: the shared dict with the list of certificates to preload
 --   parsed: function(id, stamp), parses and caches a certificate; stamp identifies the configuration version
 --   cache: the LRU cache of parsed certificates
@@ -27,9 +28,10 @@ function _M.new(deps)
 
     --- Parse a certificate, unless that would evict one that clients use. `version` is the version number of the preload list.
     local function parse(id, version)
-        -- deps.parsed looks for a newer certificate only when it gets a different stamp. A configuration update changes the preload list
-        -- before it changes the stamp, so the current stamp could still yield the old certificate. Real stamps are never negative,
-        -- so the negated version differs from all of them, and forces a fresh lookup.
+        -- deps.parsed caches a certificate together with a stamp, and looks for a newer certificate only when it gets a different stamp. A
+        -- configuration update changes the preload list before it changes the stamp, so the current stamp could still yield the old
+        -- certificate. Pass a made-up stamp to force a fresh lookup. Real stamps are never negative, so the negated version differs from
+        -- all.
         local unused_stamp = -version
         return deps.cache:has_room_for(id) and deps.parsed(id, unused_stamp)
     end

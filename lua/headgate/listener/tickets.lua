@@ -13,6 +13,7 @@ local OWN_KEY_ENTRY = "own ticket key" -- the key with which this host encrypts 
 local VERSION_ENTRY = "version of the ticket keys" -- a counter that increases whenever a key is added
 local PREFIX = "ticket key " -- followed by a key's name; there is one entry for each key that may decrypt tickets
 
+-- A key is used for half of a session's lifetime, but at least this long.
 local MIN_ROTATION_SECONDS = 3600
 -- Workers reread the keys at this interval, to notice expired keys.
 local REFRESH_SECONDS = 60
@@ -59,7 +60,8 @@ function _M.before_hello(next_handler, deps)
         -- This host's key expires after each rotation period. The first worker whose safe_add succeeds provides the next key.
         if not dict:get(OWN_KEY_ENTRY) then
             local new_key = random.bytes(KEY_BYTES)
-            -- A key must outlive its last ticket, which a worker may issue up to REFRESH_SECONDS after the rotation.
+            -- A worker may issue a ticket up to REFRESH_SECONDS after the rotation, and that ticket is valid for deps.seconds. The key must
+            -- outlive it.
             local lifetime = rotation + REFRESH_SECONDS + deps.seconds
             if dict:safe_add(OWN_KEY_ENTRY, new_key, rotation) then
                 _M.store(dict, new_key, lifetime)

@@ -40,7 +40,7 @@ local _M = {}
 -- nginx's status for closing the connection without a response.
 local NO_RESPONSE = 444
 
---- Is a Host header another spelling of the name that nginx routes by?
+--- Report whether the Host header has the same hostname as `name`, by which nginx routes. Case, a port and a final dot are ignored.
 local function same_host(name, header)
     if not header then
         return false
@@ -72,10 +72,10 @@ function _M.new(context, deps)
     local set = context.variables.set
     local read_path = context.variables.path
     local hsts = context.config.hsts
-    local guard_loose_paths = context.config.loose_paths -- if true, even an ordinary path is searched for other interpretations
+    local guard_loose_paths = context.config.loose_paths -- if true, checks also cover paths that differ in case or a trailing slash
     local state = context.state
     local router = context.router
-    local set_label = context.metrics and context.handover.set_label
+    local set_label = context.metrics and context.handover.set_label -- sets the label under which the metrics count the request
     local send_error = context.responses.send_error
     local redirect_to_https = context.responses.redirect_to_https
     local forward = deps.backend.forward
@@ -93,9 +93,10 @@ function _M.new(context, deps)
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
-    --- Correct the Host that the backend receives. A host in an absolute request target overrides the Host header (RFC 9112
-    -- section 3.2.2). An HTTP/1.0 request may have neither, and then we use the server's IP address.
-    -- `name` is the hostname by which the request is routed, and `header` is the Host header.
+    --- Correct $headgate_host, the Host header that the backend receives. `name` is the hostname by which the request is routed, and
+    -- `header` is the client's Host header.
+    -- The two differ if the request target is an absolute URL, whose host overrides the Host header (RFC 9112 section 3.2.2). An HTTP/1.0
+    -- request may have no hostname at all, and then the backend gets the server's IP address.
     local function correct_host_header(name, header)
         if name == "" then
             if (header or "") == "" then
@@ -120,11 +121,12 @@ function _M.new(context, deps)
         elseif reject_status then
             return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the daemon's first push, no host is known, and 404 would be wrong. The version 0 shows that the lookup came before
-        -- that push, even if the push has been committed since.
+        -- Before the daemon's first push, no host is known, and 404 would be wrong. Both numbers are 0 until that push. config_version is
+        -- checked too, because the push may have been committed between the failed lookup and this line.
         if load_failed or config_version == 0 or state:committed() == 0 then
             return send_error(503, "not-loaded")
         end
+        -- Outside of Gateways, a request for /healthz gets a response even if its host is unknown.
         local responded = not listener and serve_health_check()
         if not responded then
             return send_error(404, "unknown-host")
@@ -135,9 +137,9 @@ function _M.new(context, deps)
     -- @return the route, its regex captures, and the status to respond with in case there is no route
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- Suppose that a route gets new buffer sizes, which need a new nginx location (route.profile) and thus a reload. The old
-        -- workers still serve their open connections, but lack that location. They take the route from the host's previous version,
-        -- host.before, which only they have.
+        -- Suppose that a route gets new buffer sizes, which need a new nginx location (route.profile) and thus a reload. The old workers
+        -- still serve their open connections, but lack that location. So they take the route from the previous version of the host. That
+        -- version is in host.before, which is set only in the old workers.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -153,7 +155,7 @@ function _M.new(context, deps)
             deps.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
             return nil, nil, 503
         end
-        -- No rule matches. Use the host's fallback route if it has one, and otherwise the status.
+        -- No rule matches. Return the host's fallback route. If it is nil, the caller responds with 404.
         local fallback_route = router:rest(host)
         return fallback_route, nil, 404
     end
@@ -167,8 +169,8 @@ function _M.new(context, deps)
         end
     end
 
-    --- Record whether browsers send a login's session cookie to this host, because guarded.lua must hide it from backends.
-    -- The result is valid until the next push.
+    --- Record in host.has_login whether browsers send a login's session cookie to this host, because guarded.lua must hide that cookie from
+    -- backends. The result is valid until the next push, so host.login_stamp records the version for which it was computed.
     local function update_has_login(host, config_version)
         host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
         host.login_stamp = config_version
@@ -191,6 +193,7 @@ function _M.new(context, deps)
         if is_catch_all_ingress and serve_health_check(host) then -- responds only to /healthz
             return
         end
+        -- Besides the index of the host's paths, host.paths holds the flags `passthrough` and `hsts`.
         if misdirected and host.paths.passthrough and misdirected(get, name) then
             return send_error(421, "misdirected")
         end
@@ -211,10 +214,12 @@ function _M.new(context, deps)
             var.headgate_log = "0"
         end
 
-        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as
-        -- /open and skipped the checks of /admin. So Gateway API hosts send the resolved path, unless they have only one route anyway.
+        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as /open
+        -- and skipped the checks of /admin. So a Gateway API host sends the resolved path to the backend. That is not needed if the host
+        -- has only one route.
         if not is_plain_path then
             local is_gateway_api_host = host.listener
+            -- Passing string_view.of makes `get` return the raw URL without copying it.
             if is_gateway_api_host and not host.single_route and has_dot_segments(get("request_uri", string_view.of), path) then
                 string_view.pass_to_setter(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
             end
@@ -223,6 +228,7 @@ function _M.new(context, deps)
         -- A URL is ambiguous if the backend might read it as another URL that needs other checks, such as "/admin;x" as "/admin".
         -- guarded.lua searches for such readings. That is expensive, so first rule out the ordinary requests.
         local matched_by_wildcard = host.name ~= name -- or by the catch-all host
+        -- A hostname that is not "plain" has a final dot, or a delimiter such as "@", so a backend might read it as another hostname.
         local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
         if not maybe_ambiguous then
             local is_suspicious_path = not is_plain_path or guard_loose_paths

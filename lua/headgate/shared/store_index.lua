@@ -13,7 +13,7 @@ local floor, max, min = math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
---- Every new entry gets a random ID below this number. The ID is stored with the entry, and in the reference to it. Without it, a key
+--- Every new entry gets a random ID below this number. The ID is stored with the entry, and in the reference to it. Without the ID, a key
 -- that expires and is created again before the sweep would have two references that both look valid, and would be counted twice.
 _M.ENTRY_ID_RANGE = 2 ^ 24
 --- With keys up to this length, nginx allocates 128 bytes for every entry and at most 64 for every
@@ -29,7 +29,7 @@ local GUARANTEED_ENTRIES = 256
 local HARD_LIMIT_FACTOR = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
--- The TTL that a count of requests gets once it has dropped to zero.
+-- Some entries count requests in progress. Such an entry gets this TTL once its count has dropped to zero.
 local ZERO_COUNT_SECONDS = 1
 
 --- Create an account.
@@ -48,7 +48,8 @@ function _M.account(deps)
     return setmetatable(deps, mt)
 end
 
---- @treturn number how many entries the account has, including expired ones that await the sweep
+--- Return the account's usage and its limit.
+-- @treturn number how many entries the account has, including expired ones that await the sweep
 -- @treturn number how many it can reach, given what the other namespaces use now
 function _M:usage()
     local used = self.index:llen(self.name) or 0
@@ -142,7 +143,7 @@ end
 
 --- Make room for one entry. Look at a few entries, and evict the one that would expire first, because it is the smallest loss. For
 -- example, a failure count with 5 seconds left is evicted rather than a ban with an hour left.
--- @treturn boolean false if an expired entry made room, so that nothing was lost
+-- @treturn boolean whether a live entry was evicted; false if an expired entry made room, so that nothing was lost
 function _M:evict()
     -- `victim` is the reference to the entry with the shortest TTL so far. It stays off the list, while the others are put back.
     local victim, victim_key, shortest_ttl

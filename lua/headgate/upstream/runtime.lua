@@ -4,7 +4,8 @@
 -- For example, a pod that keeps failing is ejected: it gets no requests for a while. When the ejection ends, its slow start raises its
 -- share of the traffic from 10% to 100%. A "push" is a configuration update from the daemon.
 --
--- A peer is a table that survives configuration pushes. Algorithms read its first four fields (docs/internals/data-plane.md):
+-- A peer is a table that survives configuration pushes. The load-balancing algorithms read its fields address, weight, blocked and share
+-- (docs/internals/data-plane.md). These are its fields:
 --   address, weight
 --   blocked        the peer must not be picked
 --   share          during slow start, the fraction of its normal traffic that the peer gets
@@ -39,8 +40,8 @@ _M.class = runtime
 -- nginx's status of a request whose client left before the response.
 local CLIENT_CLOSED = 499
 _M.CLIENT_CLOSED = CLIENT_CLOSED
--- 10,000 hosts have 50,000 peers, and most never change. So defaults live in metatables.
--- spec/route/memory_spec.lua limits the memory.
+-- 10,000 hosts have 50,000 peers, and most never change. To save memory, the default values of peers and runtimes live in metatables.
+-- spec/route/memory_spec.lua checks the memory use.
 local EMPTY_LIST = {}
 local peer_mt = { __index = {
     own_in_flight = 0, weight = 1, gone = false, down = false, full = false, watched = false,
@@ -48,6 +49,7 @@ local peer_mt = { __index = {
 -- All upstreams without limits share this admission control, which admits every request.
 local UNLIMITED_ADMISSION = admission.new(nil, {})
 
+-- The default values of a runtime's fields.
 runtime.ready = EMPTY_LIST -- the peers that normally get the requests
 runtime.draining = EMPTY_LIST -- the peers that get new requests only in place of the ready peers
 runtime.ejected_peers = EMPTY_LIST
@@ -77,9 +79,9 @@ runtime.budget = false
 -- Slow start begins with this share, because a peer without requests cannot show that it is
 -- healthy.
 local LEAST_SHARE = 0.1
-local SHARE_UPDATE_SECONDS = 0.05
+local SHARE_UPDATE_SECONDS = 0.05 -- how often the shares of the peers in slow start are recomputed
 
-_M.NONE = EMPTY_LIST
+_M.NONE = EMPTY_LIST -- the shared empty list
 _M.UNLIMITED_ADMISSION = UNLIMITED_ADMISSION
 _M.LEAST_SHARE = LEAST_SHARE
 
@@ -186,6 +188,7 @@ function runtime:update_blocked()
     if #self.ready == 0 or needs_backup then
         panic, available_count = update_blocked_in_list(self.draining, NO_BACKUP, available)
     else
+        -- The draining peers only keep their sessions. Update their `blocked` flags, but do not count them as available.
         update_blocked_in_list(self.draining, NO_BACKUP, DO_NOT_COLLECT)
     end
     self:store_availability(panic, available_count, available)
@@ -242,8 +245,8 @@ function runtime:rebuild_temporary_lists()
     self:update_log_phase_needs()
 end
 
---- Recompute whether the log phase must also process successful requests. It must if it has counts of requests in flight to decrement,
--- successes of watched peers to report, or response times to pass to the algorithm (the observer).
+--- Recompute whether the log phase must also process successful requests. It must do so in three cases: it has counts of requests in flight
+-- to decrement, it has successes of watched peers to report, or the algorithm (self.observer) wants the response times.
 function runtime:update_log_phase_needs()
     local has_counts = self.counts_per_peer or self.total_own_in_flight > 0 or self.admission.running > 0
     set(self, "examines_all_requests", has_counts or self.watched_peer_count > 0 or self.observer ~= nil)
@@ -258,7 +261,7 @@ local function end_ejection(self, peer)
         peer.slow_start_at = ended_at
         peer.share = LEAST_SHARE
     end
-    -- Every worker ends the ejection, but returned() is true only for the first one, which counts and logs it.
+    -- Every worker ends the ejection, but claim_return_report is true only for the first one, which counts and logs it.
     if registry.ejections:claim_return_report(key_of(self, peer), ended_at) then
         self:count_event("returns") -- counts the event in the metrics
         registry.log("endpoint ", peer.address, " of ", self.id, " is back after its ejection")
@@ -323,7 +326,7 @@ function runtime:advance_temporary_states()
     end
 end
 
---- Call this before a pick, to apply the ejections of other workers. Usually it costs one read.
+--- Call this before a peer is picked, to apply the ejections of other workers. Usually it costs one read of a shared counter.
 function runtime:sync_health()
     local registry = self.registry
     -- Workers announce health changes to each other as numbered events. Compare the latest number with the last one read here.
@@ -364,8 +367,8 @@ function runtime:refresh_peer(peer)
             return changed
         end
     end
-    -- A new value of watched_until means that some worker has asked all workers to watch the peer. That worker may be probing whether
-    -- the peer hangs, so it must also learn of the peer's next response to a client.
+    -- A new value of watched_until means that some worker has asked all workers to watch the peer. That worker may be probing whether the
+    -- peer hangs, so it needs to hear of the peer's next response to a client. must_report_response arranges that.
     local watched_until = shared:watched_until(key)
     if watched_until and watched_until ~= peer.watched_until then
         peer.watched_until = watched_until

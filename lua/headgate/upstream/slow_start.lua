@@ -44,7 +44,7 @@ end
 --   and the hashes identify its old and new JSON bodies.
 function _M.push_observer(deps)
     return function(object_key, old_hash, new_hash)
-        local id = object_key:match("^upstream/(.+)$")
+        local id = object_key:match("^upstream/(.+)$") -- nil for other kinds of objects
         local body = id and deps.state:get("body/" .. new_hash)
         -- A plain text search avoids decoding the upstreams that have no slow start.
         if body and body:find('"slowStartMs"', 1, true) then

@@ -23,8 +23,9 @@ const (
 	maxHeaderBytes = 64 << 10
 )
 
-// newTransport returns a transport that connects only to the endpoints of this identity provider URL. The endpoints come from the
-// routing model, which has resolved the hostname and rejected forbidden addresses. It uses no HTTP proxy and no keepalive.
+// newTransport returns a transport that connects only to the endpoints of u, a URL of the identity provider. The endpoints come from the
+// daemon's routing model, which has resolved the hostname and rejected forbidden addresses. The transport uses no HTTP proxy and no
+// keepalive.
 func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.Transport, error) {
 	endpoints, err := a.awaitEndpoints(ctx, u.Origin())
 	if err != nil {
@@ -63,7 +64,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		upstreams := cache.upstreams
 		built := cache.nextBuild
 		cache.mu.Unlock()
-		var server provider.Server
+		var server provider.Server // stays empty until a build has seen the origin
 		if latestSettings != nil {
 			server = latestSettings.Servers[origin]
 		}
@@ -89,7 +90,7 @@ func withOrigin(origins []string, origin string) []string {
 	return slices.Compact(all)
 }
 
-// dial tries the endpoints in random order, the healthy ones first.
+// dial tries the endpoints in random order, the healthy ones first. The list must not be empty.
 func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, err error) {
 	var healthy, others []model.Peer
 	for _, i := range rand.Perm(len(endpoints)) {

@@ -107,7 +107,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		return endpoints, errorAtURL(found.url,
 			fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
 	}
-	// requireURL validates a URL from the document. Only the first invalid URL is reported.
+	// requireURL returns a URL from the document, and records in firstURLErr if it is invalid. Only the first invalid URL is reported.
 	var firstURLErr error
 	requireURL := func(name, url string) string {
 		if _, cause := parseReferencedURL(found.url, url); cause != nil && firstURLErr == nil {
@@ -115,6 +115,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		}
 		return url
 	}
+	// validOrEmpty is for optional endpoints, which are dropped if their URL is invalid.
 	validOrEmpty := func(url string) string {
 		if _, cause := parseReferencedURL(found.url, url); cause != nil {
 			return ""
@@ -156,7 +157,7 @@ func parseReferencedURL(referrer, target string) (provider.URL, error) {
 
 // get fetches a URL, following up to maxRedirects redirects.
 func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
-	referrer := url // The first request has no referrer. A URL is never a downgrade from itself.
+	referrer := url // The first request has no referrer. Using the URL itself makes the check for a downgrade pass.
 	for range maxRedirects + 1 {
 		u, err := parseReferencedURL(referrer, url)
 		if err != nil {
@@ -175,7 +176,7 @@ func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
 	return document{}, errorAtURL(referrer, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }
 
-// getOnce sends one request. It returns either the document, or the target of a redirect in redirectURL.
+// getOnce sends one request to url, whose parsed form is u. It returns either the document, or the target of a redirect in redirectURL.
 func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) (_ document, redirectURL string, err error) {
 	transport, err := a.newTransport(ctx, u)
 	if err != nil {

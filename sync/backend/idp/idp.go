@@ -1,8 +1,9 @@
 // Package idp fetches and refreshes the signing keys and endpoints of identity providers, and stores the last good ones on disk.
 //
-// It resolves no hostnames itself, so that a provider cannot direct it to a forbidden address. Suppose that discovery names a new
-// server, keys.example.com. The fetch adds that server to the provider's Origins, and waits. The daemon's next "build" of the routing
-// model resolves the name, checks its addresses, and provides them as an upstream. The fetch then connects to that upstream.
+// The package resolves no hostnames itself, so that a provider cannot direct it to a forbidden address. Instead, it relies on the daemon's
+// builds, each of which computes the proxy's configuration. Suppose that OpenID Connect discovery names a new server, keys.example.com. The
+// fetch adds that server to the provider's Origins, and waits. The next build resolves the name, checks its addresses, and provides them as
+// an upstream. The fetch then connects to that upstream.
 //
 // The daemon calls Cache.Want after each build, and passes Cache.Known as input to the next build.
 package idp
@@ -175,7 +176,7 @@ func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 
 // needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed.
 // Each of the provider's Servers has either an Upstream to connect to, or a RefusalReason such as a forbidden address.
-// A newly added server does not count: a running fetch has asked for it, so fetching again could go on forever.
+// A server that is only in after does not count. It was added because a running fetch asked for it, so fetching again could go on forever.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
 		if server.RefusalReason != "" && after.Servers[origin].Upstream != "" {
@@ -185,7 +186,8 @@ func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	return !slices.Equal(before.CA, after.CA)
 }
 
-// evictUnused removes providers that no policy has used for unusedRetention. It removes an unused provider without keys at once.
+// evictUnused removes providers that no policy has used for unusedRetention. It removes an unused provider without keys at once. It also
+// maintains unusedSince, which has the time at which each provider was first found to be unused.
 func (c *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[string]time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -47,7 +47,7 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	if len(onDisk) == 0 || v.Validate(ctx, onDisk) == nil {
 		return Result{Files: onDisk, LastGood: onDisk, Refused: refused}
 	}
-	// Some file is invalid. Start from the last good set, and then try the changes one by one.
+	// Some file is invalid. Start from the last good set, if nginx still accepts it, and then try the changes one by one.
 	accepted := lastGood
 	if err := v.Validate(ctx, lastGood); err != nil {
 		if len(lastGood) == 0 || v.Validate(ctx, nil) != nil {
@@ -59,7 +59,8 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, onDisk))
-	// If we had to start from an empty set, a file with a rejected edit has no version yet. Its last good version may still work.
+	// If the last good set was rejected as a whole, accepted lacks each file whose current version is invalid. Try the last good versions of
+	// those files one by one, because they may still work.
 	accepted, _ = v.applyChanges(ctx, accepted, withoutAcceptedVersion(lastGood, onDisk, accepted))
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
 	unusable := withoutAcceptedVersion(lastGood, onDisk, accepted)
@@ -79,8 +80,8 @@ func withoutAcceptedVersion(lastGood, onDisk, accepted Set) Set {
 	return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !onDisk.has(file) })
 }
 
-// AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of
-// the intended access control, so any file that nginx rejects counts as unusable.
+// AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of the
+// intended access control. So they are passed as their own last good versions, which makes any file that nginx rejects count as unusable.
 func (v Validator) AcceptFirst(ctx context.Context) Result {
 	onDisk, _ := readAll(v.Dir, nil) // Accept reports the files that cannot be read
 	return v.Accept(ctx, onDisk)
@@ -149,7 +150,7 @@ var (
 // generated names, so the message is rewritten to name the administrator's original file.
 func (v Validator) describeError(changed nginxconf.Include, files Set, err error) string {
 	subject := pathOf(v.Dir, changed)
-	if wasRemoved := changed.Hash == ""; wasRemoved { // Another file still needs it.
+	if wasRemoved := changed.Hash == ""; wasRemoved { // The removal was rejected, because another file still needs this one.
 		subject += " stays although it was removed"
 	}
 	confErr, ok := errors.AsType[*nginxproc.ConfError](err)

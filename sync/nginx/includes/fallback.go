@@ -28,7 +28,7 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 			// In the http context, only a requirement for client certificates counts. Ignore the restrictions inside the file's own server
 			// blocks, because those servers disappear with the file.
 			failClosed = failClosed || d.Name == "ssl_verify_client"
-		case isAddressRule(d):
+		case isAddressRule(d): // This case and the next handle the server and location contexts.
 			fmt.Fprintf(&rules, "%s %s;\n", d.Name, d.Args[0])
 		default:
 			nginxsyntax.Walk([]nginxsyntax.Directive{d}, func(nested nginxsyntax.Directive) {
@@ -51,7 +51,8 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 	return replacement, "only its allow and deny rules apply", true
 }
 
-// isAddressRule reports whether d is a well-formed allow or deny directive. nginx always accepts it, because it depends on nothing else.
+// isAddressRule reports whether d is a well-formed allow or deny directive. nginx always accepts such a directive, because it does not
+// depend on the rest of the configuration.
 func isAddressRule(d nginxsyntax.Directive) bool {
 	isAllowOrDeny := d.Name == "allow" || d.Name == "deny"
 	if !isAllowOrDeny || len(d.Args) != 1 || d.HasBlock {

@@ -58,6 +58,7 @@ func pathOf(dir string, include nginxconf.Include) string {
 // readAll reads the files below dir, which has one folder per nginx context, as in dir/http/gzip.conf. For a file or folder that is
 // unreadable or invalid, it returns the versions in lastGood, and adds a message to refused.
 func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
+	// keepLastGood reports that path cannot be used, and takes the affected files from lastGood instead.
 	keepLastGood := func(path string, cause error, isAffected func(nginxconf.Include) bool) {
 		refused = append(refused, fmt.Sprintf("%s: %v", path, cause))
 		for _, include := range lastGood {

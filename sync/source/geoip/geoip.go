@@ -66,10 +66,11 @@ func (u *Updater) Run(ctx context.Context, onReady func()) {
 	if u.config.Database == "" {
 		return
 	}
+	// After a change, watch.Settle waits until the file has been quiet for 200 ms, but at most for 10 s.
 	watch := folderwatch.Start(folderwatch.Config{Quiet: 200 * time.Millisecond, MaxWait: 10 * time.Second, Logger: u.config.Log})
 	defer watch.Close()
 	for {
-		watch.Follow([]string{u.config.Database})
+		watch.Follow([]string{u.config.Database}) // Repeat this in each round, because a symbolic link may have changed.
 		wasReady := u.Ready()
 		u.refresh()
 		if !wasReady && u.Ready() {

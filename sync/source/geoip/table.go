@@ -29,7 +29,7 @@ type countryCode [2]byte
 
 // rangeList holds the encoded ranges of one address family.
 type rangeList struct {
-	starts, codes []byte
+	starts, codes []byte     // parts 2 and 3 of the table
 	next          netip.Addr // the first address after the last range; invalid at the end of the address space
 }
 
@@ -53,6 +53,7 @@ func (l *rangeList) startRange(first netip.Addr, country countryCode) {
 			return
 		}
 	}
+	// Write the address as 32-bit words, each converted from network byte order to the host's.
 	for word := range slices.Chunk(first.AsSlice(), 4) {
 		l.starts = binary.NativeEndian.AppendUint32(l.starts, binary.BigEndian.Uint32(word))
 	}

@@ -12,11 +12,12 @@ const (
 	// faultWindow is how long after a connection fault a mass deletion is suspicious. A client lists all objects again after a
 	// fault, so the objects may vanish only some time later.
 	faultWindow = 30 * time.Second
-	// checkpointsPerWindow limits how many earlier snapshots are kept for comparison within Limits.Window.
+	// checkpointsPerWindow limits how many checkpoints (earlier snapshots, kept for comparison) are added within one Limits.Window.
 	checkpointsPerWindow = 5
 )
 
-// Limits define a mass deletion, and how long it is held back. Controllers, Gateways and Class select the routes that are counted.
+// Limits define a mass deletion, and how long it is held back. The loss guard compares counts, such as the number of routes or endpoints.
+// Controllers, Gateways and Class identify headgate's own routes, because only those are counted.
 type Limits struct {
 	// Percent is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
 	Percent int
@@ -54,6 +55,7 @@ func (l Limits) orDefaults() Limits {
 // isMassDeletion reports whether any count has dropped by at least Minimum and by more than Percent. Sizes holds the counts of a
 // snapshot, such as its number of routes.
 func (l Limits) isMassDeletion(before, now Sizes) bool {
+	// anyPair calls the function for each kind of count, with its earlier and its current value.
 	return before.anyPair(now, func(before, now int) bool {
 		lost := before - now
 		return lost >= l.Minimum && lost*100 > l.Percent*before
@@ -67,8 +69,8 @@ type SourceHealth struct {
 	// LastFault is the time of the last connection fault, or zero. FaultReason describes that fault.
 	LastFault   time.Time
 	FaultReason string
-	// IsRemote is true for a cluster, and false for local files. A loss in a remote source's first snapshot is suspicious even without a
-	// fault.
+	// IsRemote is true for a cluster, and false for local files. A cluster may have had a fault while the daemon was not running, so a loss in
+	// its first snapshot is suspicious even if no fault is known.
 	IsRemote bool
 	// LastListingStart is when the source last began a full listing. Everything in the snapshot was read after that time.
 	LastListingStart time.Time
@@ -87,7 +89,8 @@ func (s SourceHealth) isStable(now time.Time) bool {
 	return !unstable
 }
 
-// confirmsLoss reports whether the source has been listed again since lostAt, with no fault shortly before that listing or after it.
+// confirmsLoss reports whether a trustworthy full listing has begun since lostAt, the time at which objects vanished. The listing is
+// trustworthy if there was no fault within faultWindow before it, and none after it.
 func (s SourceHealth) confirmsLoss(now, lostAt time.Time) bool {
 	return s.isStable(now) && s.LastListingStart.After(lostAt) && s.LastListingStart.Sub(s.LastFault) >= faultWindow
 }
@@ -115,16 +118,16 @@ type Filter struct {
 	// The input: the source's most recent snapshot.
 	latest       *snapshot.Snapshot
 	sourceSizes  Sizes
-	inputCounter counter // computes sourceSizes
+	inputCounter counter // computes sourceSizes, the counts of latest
 
 	// The output: the input plus the held objects.
 	served        *snapshot.Snapshot // nil until the first snapshot is served
 	servedSizes   Sizes
-	outputCounter counter
+	outputCounter counter      // computes servedSizes
 	needsRebuild  bool         // held objects were released since the output was built
 	checkpoints   []checkpoint // recent outputs, oldest first
 
-	// The current hold.
+	// The current hold, which lasts from a suspicious loss until all held objects are released.
 	heldByKind        []heldSet // one set for each Kubernetes kind
 	sizesBeforeLoss   Sizes
 	holdReason        string // why the loss is suspicious
@@ -144,8 +147,8 @@ type checkpoint struct {
 	sizes      Sizes
 }
 
-// NewFilter returns a filter. remembered holds the counts that the previous process served, if known. A suspicious first snapshot that
-// is far smaller is withheld completely.
+// NewFilter returns a filter. remembered holds the counts that the previous process of the daemon served, if they are known. If the first
+// snapshot is far smaller and is suspicious, the filter withholds it completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
 	return &Filter{limits: limits.orDefaults(), previousProcessSizes: remembered, heldByKind: newHeldSets()}
 }
@@ -156,6 +159,7 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 // Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each
 // snapshot, and periodically while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
+	// Tell both counters which routes are headgate's. SetLimits may have changed that since the last call.
 	for _, c := range []*counter{&f.inputCounter, &f.outputCounter} {
 		c.controllers = f.limits.Controllers
 		c.gateways = f.limits.Gateways
@@ -172,7 +176,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 	peak := f.peakSizes()
 	unstable, why := health.isUnstable(now)
 	heldMore := false
-	// Check even without a change, because the fault may be reported after the loss.
+	// Check even if the snapshot has not changed, because the fault may be reported after the loss.
 	if unstable && !acceptedDeletions && f.limits.isMassDeletion(peak, f.sourceSizes) {
 		heldMore = f.holdLostObjects(now, s, why)
 	}
@@ -234,8 +238,8 @@ func (f *Filter) reasonToStopWithholding(now time.Time, health SourceHealth) Rel
 	if now.Sub(f.withheldSince) >= f.limits.MaxHoldTime {
 		return HoldExpired
 	}
-	// In a total loss, all Ingress routes, all Gateway routes or all endpoints are gone. A second listing is not enough to confirm that,
-	// so it waits for the timeout or the administrator.
+	// In a total loss, all Ingress routes, all Gateway routes or all endpoints are gone. A second listing is not enough to confirm such a
+	// loss. It is accepted only after MaxHoldTime, or by the administrator.
 	if !f.previousProcessSizes.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince) {
 		return Confirmed
 	}
@@ -245,7 +249,7 @@ func (f *Filter) reasonToStopWithholding(now time.Time, health SourceHealth) Rel
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
 	heldBefore := f.heldCount()
-	// Clip makes append copy the slice, so the array behind f.checkpoints stays unchanged.
+	// Add the current output, which may not have a checkpoint yet. Clip makes append copy the slice, so f.checkpoints stays unchanged.
 	recentOutputs := append(slices.Clip(f.checkpoints), checkpoint{served: f.served})
 	for _, earlier := range recentOutputs {
 		for _, held := range f.heldByKind {
@@ -272,6 +276,7 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 		return false
 	}
 	_, lastLossAt := f.lossTimes()
+	// A new listing cannot confirm a total loss, in which all Ingress routes, all Gateway routes or all endpoints are gone.
 	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, lastLossAt)
 	shouldKeepHolding := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.MaxHoldTime }
 	returned, dropped := 0, 0 // the objects that are back in s, and the objects that now count as deleted
@@ -338,7 +343,7 @@ func (f *Filter) dropOldCheckpoints(now time.Time) {
 func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]
-		if last.served == f.served { // The last checkpoint is the current output.
+		if last.served == f.served { // The last checkpoint is the current output, so it must not expire.
 			last.replacedAt = time.Time{}
 			return
 		}

@@ -6,7 +6,8 @@
 // listing cannot confirm the loss of all routes or all endpoints. After ten minutes the objects are released anyway, because pod
 // addresses are reused.
 //
-// The guard also tracks how long ago the source was last up to date. The daemon puts it between the source and sync/source/layers.
+// The guard also tracks how long ago the source was last up to date. In the daemon, it sits between the source and the stack of layers
+// (sync/source/layers) in which components add their own objects.
 package lossguard
 
 import (
@@ -46,7 +47,8 @@ type Config struct {
 }
 
 const (
-	// checkPeriod is the time between two checks without a change. They catch faults that are reported after a loss, and expired holds.
+	// checkPeriod is the time between two periodic checks, which run even if the source has not changed. They catch faults that are reported
+	// after a loss, and expired holds.
 	checkPeriod = time.Second
 	// relistPeriod is the minimum time between two calls of Config.Relist.
 	relistPeriod = time.Minute
@@ -155,11 +157,12 @@ func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 	}
 }
 
-// logChanges logs when a hold begins, grows or ends.
+// logChanges logs when a hold begins, grows or ends. before and after are the filter's reports from before and after a change.
 func (g *Guard) logChanges(now time.Time, before, after Report) {
 	wasHolding := before.isHolding()
 	isHolding := after.isHolding()
-	growth := after.Held().minus(g.loggedSizes) // A count that has shrunk gives 0, not a negative number.
+	// Held returns how many objects are held. minus stops at 0, so a count that has shrunk does not count as growth.
+	growth := after.Held().minus(g.loggedSizes)
 	hasGrown := growth != Sizes{}
 	switch {
 	case isHolding && !wasHolding:

@@ -27,8 +27,8 @@ func newHeldSets() []heldSet {
 	return all
 }
 
-// objectSize returns the size of an object, to detect a partial loss: the paths of an Ingress, or the endpoints of an EndpointSlice. Other
-// objects can only be lost as a whole.
+// objectSize returns the size of an object, to detect a partial loss. That is the number of paths of an Ingress, or the number of endpoints
+// of an EndpointSlice. Other objects can only be lost as a whole, and have the size 1.
 func objectSize(o snapshot.Object) int {
 	switch o := o.(type) {
 	case *snapshot.Ingress:
@@ -53,7 +53,8 @@ func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
 	})
 }
 
-// release stops holding the objects that are back at full size, and the objects for which keep returns false. It counts both groups.
+// release stops holding two groups of objects, and counts them. returned are those that are back at full size in current. dropped are those
+// for which keep returns false, given the time at which they were lost.
 func (hs heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
 	for key, h := range hs.objects {
 		switch found := hs.kind.Find(current, key); {

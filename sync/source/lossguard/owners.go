@@ -46,7 +46,8 @@ func addressesOf(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) iter
 	}
 }
 
-// belongsToAnotherPod reports whether a held endpoint's address is now listed for other pods only.
+// belongsToAnotherPod reports whether the cluster lists an address of a held endpoint for some pod, but not for the endpoint's own pod.
+// slice is the held EndpointSlice that contains the endpoint.
 func (o Owners) belongsToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) bool {
 	samePod := func(owner Owner) bool {
 		return owner.Service.Namespace == slice.Service.Namespace && owner.Pod == endpoint.Pod
@@ -59,9 +60,10 @@ func (o Owners) belongsToAnotherPod(slice *snapshot.EndpointSlice, endpoint snap
 	return false
 }
 
-// dropReassigned removes the held endpoints whose addresses now belong to other pods. They stay removed even if those pods disappear.
+// dropReassigned removes the held endpoints whose addresses belong to other pods in listing, the cluster's current snapshot. The endpoints
+// stay removed even if those pods disappear.
 func (hs heldSet) dropReassigned(listing *snapshot.Snapshot) {
-	var owners Owners
+	var owners Owners // built on first use, because most sets need no index
 	for key, h := range hs.objects {
 		slice, isSlice := h.object.(*snapshot.EndpointSlice)
 		if !isSlice {

@@ -11,11 +11,12 @@ import (
 // Sizes counts the objects that traffic depends on. If one of the counts drops sharply during a connection fault, the guard keeps
 // serving the deleted objects of every kind.
 //
-// Kinds that headgate can run without, such as Nodes, are not counted. An administrator may take away the permission to read them, and
-// that must not look like a mass deletion. The routes of Gateway API are counted nevertheless, because headgate keeps using its saved
-// copies of them if it loses that permission.
+// Kinds that headgate can run without, such as Nodes, are not counted. An administrator may take away the permission to read them, and that
+// must not look like a mass deletion. Gateway API routes are optional too, but can safely be counted: if headgate loses the permission to
+// read them, it keeps using its saved copies.
 type Sizes struct {
-	// Routes are paths of Ingresses whose class exists or is the configured one, default backends included.
+	// Routes counts the paths and default backends of Ingresses. It leaves out an Ingress that names a missing IngressClass, unless that is
+	// the class from headgate's configuration.
 	Routes int `json:"routes"`
 	// Endpoints counts the addresses that are ready, or that are terminating but still serving.
 	Endpoints int `json:"endpoints"`
@@ -75,7 +76,8 @@ func (s Sizes) isTotalLoss(now Sizes) bool {
 	return allGone(s.Routes, now.Routes) || allGone(s.Endpoints, now.Endpoints) || allGone(s.GatewayRoutes, now.GatewayRoutes)
 }
 
-// measure counts a snapshot incrementally, from its differences to the snapshot of the previous call.
+// measure returns the counts of a snapshot. It works incrementally: c.last is the snapshot of the previous call, and c.sizes holds its
+// counts, which measure adjusts for each changed object.
 func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	// Whether an Ingress counts depends on the IngressClasses. If they have changed, count all Ingresses again.
 	if !slices.Equal(c.last.IngressClasses, s.IngressClasses) {

@@ -25,7 +25,8 @@ const (
 	// Token is an HTTP token without "$" and "|", such as the name of a cookie.
 	Token = "[A-Za-z0-9!#%&'*+\\-.^_`~]{1,128}"
 	// Target is the path and query of a URL, in printable ASCII without spaces and "#".
-	Target   = `/[!-"$-~]*`
+	Target = `/[!-"$-~]*`
+	// network is an IP address or a CIDR range. \pZ matches Unicode spaces.
 	network  = `[\s\pZ]*[0-9A-Fa-f.:]+(/[0-9]+)?[\s\pZ]*`
 	Networks = network + `(,` + network + `)*`
 	// WithVariables is printable ASCII in which "$" may only begin one of the listed nginx variables.
@@ -69,8 +70,8 @@ func HostileValues() []string {
 	}
 }
 
-// Hostile feeds HostileValues to the parser of an annotation. Every accepted value must match the grammar.
-// A rejected value must leave the settings unchanged, and must give a short, printable error message.
+// Hostile feeds HostileValues to parse, the parser of the annotation name. example is a valid value, which replaces each %s. Every accepted
+// value must match the grammar. A rejected value must leave the settings unchanged, and must give a short, printable error message.
 func Hostile[V any](t *testing.T, name, example, grammar string, parse func(string, *V) error) {
 	t.Helper()
 	exact := regexp.MustCompile(`^(?:` + grammar + `)$`)

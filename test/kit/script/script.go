@@ -94,7 +94,8 @@ func (s *Script[K, A]) Running() (now, peak int) {
 	return s.running, s.maxRunning
 }
 
-// While calls run in the background for the duration of test. It then cancels the context, and expects run to return nil.
+// While runs the function run in the background for as long as the function test takes. It then cancels run's context, and expects run to
+// return nil.
 // Use it inside synctest.Test.
 func While(t *testing.T, run func(ctx context.Context) error, test func()) {
 	t.Helper()

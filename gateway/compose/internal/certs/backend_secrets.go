@@ -57,8 +57,8 @@ func parseBackendSecret(s *snapshot.Secret) (_ *LastGoodSecret, err error) {
 	return out, err
 }
 
-// restoreBackendSecret validates a Secret that was stored before a restart, and returns nil if it is invalid. If parsing changes
-// nothing, it returns the same pointer.
+// restoreBackendSecret validates a Secret that was stored before a restart, by parsing it again. It returns nil if the Secret is invalid,
+// and stored itself if the parsed result is equal to it.
 func restoreBackendSecret(stored *LastGoodSecret) *LastGoodSecret {
 	secret, err := parseBackendSecret(stored.toSecret())
 	if err != nil {

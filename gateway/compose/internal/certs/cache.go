@@ -28,7 +28,7 @@ func (c Cache[T]) GetOrParse(src *snapshot.Secret, parse func(*snapshot.Secret) 
 	return c[src.Key]
 }
 
-// ForgetUnused drops the Secrets that are no longer referenced. users has the number of references to each Secret.
+// ForgetUnused drops the Secrets that nothing references. users has the number of references to each Secret.
 func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 	maps.DeleteFunc(c, func(key snapshot.Key, _ *Parsed[T]) bool { return users[key] == 0 })
 }
@@ -36,11 +36,12 @@ func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 // parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.
 const parallelThreshold = 64
 
-// ParseChangedSecrets parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses,
-// so it does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
+// ParseChangedSecrets parses, in parallel, the changed TLS Secrets that served objects reference. It only fills st.parsedSecrets, the Cache
+// from which Stage.Read takes certificates, so it does not affect the result of a build. It exists for speed: with 5,000 certificates,
+// parsing takes more than a third of the first build.
 //
 // A build computes the proxy's configuration from the Kubernetes objects, and Stage is its step for certificates. Inputs.Entries has an
-// entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.parsedSecrets is the Cache.
+// entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed.
 func (st *Stage) ParseChangedSecrets() {
 	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return

@@ -85,9 +85,9 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// RefIfMissing tells a missing Secret from a broken one, for the report of a Secret that cannot be used. parseErr is the error of Parse, or
-// nil if the Secret does not exist. The result refers to the Secret if it is missing, and is the zero value if it is broken.
-// A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
+// RefIfMissing returns a reference to a Secret if the Secret is missing, and the zero value if it exists but is broken. The report of an
+// unusable Secret needs that distinction. parseErr is the error of Parse, or nil if the Secret does not exist. A Secret without tls.crt
+// also counts as missing, because cert-manager may be about to fill it.
 func RefIfMissing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}

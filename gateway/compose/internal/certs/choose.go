@@ -21,10 +21,11 @@ const (
 	// Staging is a certificate from the staging environment of a CA, which no client trusts.
 	Staging
 	// Unknown means that the Secret is broken, but the proxy may still have a working certificate from it. For example, the Secret was
-	// damaged, and then the daemon restarted and forgot its earlier content. That chance ranks above certificates that clients surely reject.
+	// damaged, and then the daemon restarted and forgot its earlier content. A certificate that may work is better than one that clients
+	// surely reject, so Unknown ranks above the values before it.
 	Unknown
-	// Expiring is a valid certificate in its last minutes. A host moves to another certificate now, so that neither the time to apply
-	// the change nor a client's fast clock causes an error.
+	// Expiring is a valid certificate in its last minutes. It ranks below Valid, so that a host changes to another certificate shortly before
+	// the expiry. That leaves time to apply the change, and allows for clients whose clock is fast.
 	Expiring
 	// Valid is a certificate that clients accept.
 	Valid

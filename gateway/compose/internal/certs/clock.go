@@ -2,13 +2,14 @@ package certs
 
 import "time"
 
-// AdvanceClock sets the time of the build. If a certificate has become valid, is about to expire or has expired since the previous build,
-// its Secret is marked as changed. The hosts and listeners that use it then choose their certificates again.
+// AdvanceClock sets the time of the build. A certificate changes its state when it becomes valid, when it is about to expire, and when it
+// expires. If that has happened since the previous build, its Secret is marked as changed. The hosts and listeners that use it then choose
+// their certificates again.
 func (st *Stage) AdvanceClock(now time.Time) {
 	previous := st.now
 	st.now = now
-	// The steady period, from steadyFrom to steadyUntil, is the time in which no certificate changes its state. A zero steadyUntil
-	// means that the period has no end.
+	// The steady period, from steadyFrom to steadyUntil, is the time in which no certificate changes its state. A zero steadyUntil means that
+	// the period has no end. There is nothing to do while now is within that period.
 	periodKnown := !previous.IsZero()           // false in the first build
 	periodStarted := !now.Before(st.steadyFrom) // false if the clock has been set back
 	periodEnded := !st.steadyUntil.IsZero() && !now.Before(st.steadyUntil)

@@ -38,7 +38,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		// Only the Secret's metadata has changed. Certificates are compared by pointer, so put the old pointer back into the cache entry.
 		parsed.Value = lastGood
 	}
-	st.trackValidityChanges(parsed.Value)
+	st.trackValidityChanges(parsed.Value) // makes a later build notice when the certificate becomes valid or expires
 	st.lastGoodCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
@@ -124,7 +124,7 @@ func (st *Stage) useDefaultCertificate(class model.ClassName) model.CertificateI
 	}
 	st.AllProblems.Set("default certificate", string(class), nil)
 	if !isCounted {
-		collection.Store(&st.countedAsDefaultUser, class, true)
+		collection.Store(&st.countedAsDefaultUser, class, true) // creates the map if it is nil
 		st.AdjustUserCount(key, 1)
 	}
 	return wanted

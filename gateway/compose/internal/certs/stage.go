@@ -26,7 +26,7 @@ type Stage struct {
 	placeholders        map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate // the certificates in use, sorted
 	certificatesChanged bool                 // set if that list must be rebuilt
-	settings            model.Settings       // the global settings, without missing default certificates
+	settings            model.Settings       // the global settings; they name a default certificate only if it exists
 
 	// now is the time of the build. Between steadyFrom and steadyUntil, no certificate becomes valid, nears its expiry or expires. A zero
 	// time means that the period is unbounded on that side.
@@ -54,7 +54,7 @@ func New(state *core.State) *Stage {
 	}
 }
 
-// Inherit copies the last good versions from the stage of another builder.
+// Inherit copies the last good versions from an earlier Stage that this one replaces, for example after the options have changed.
 func (st *Stage) Inherit(from *Stage) {
 	st.lastGoodCertificates = maps.Clone(from.lastGoodCertificates)
 	st.lastGoodBackendSecrets = maps.Clone(from.lastGoodBackendSecrets)
@@ -71,7 +71,8 @@ func (st *Stage) LastGoodBackendSecrets() []*LastGoodSecret {
 	return SortedSecrets(st.lastGoodBackendSecrets)
 }
 
-// Restore restores the last good versions after a restart, and drops those that have become invalid.
+// Restore loads the saved last good versions after a restart, and drops those that have become invalid. listenerSecrets have the
+// certificates that are presented to clients, and backendSecrets are for TLS to backends.
 func (st *Stage) Restore(listenerSecrets, backendSecrets []*LastGoodSecret) {
 	st.restoreCertificates(listenerSecrets)
 	for _, kept := range backendSecrets {

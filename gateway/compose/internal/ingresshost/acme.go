@@ -27,9 +27,12 @@ func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
 	}
 }
 
-// findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
-// oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
-// has no TLS Secret configured, because cert-manager may be about to fill such a Secret.
+// findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's oldest
+// Ingress may request one.
+//
+// The configuration can also enable ACME by default, for listed hostnames and namespaces. That default applies only if lacksSecretName is
+// true, which means that the host names no TLS Secret and that the default certificate is not valid for it. A host that names a Secret is
+// left alone, because cert-manager may be about to fill that Secret.
 func (ib *ingressBuild) findACMERequester(lacksSecretName bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
 	if !ib.Options.ACME.On {
 		return nil

@@ -21,13 +21,13 @@ import (
 // A core.Entry is the build state of one Ingress. Its field Served is the version in use: the newest one, or the last good version
 // while the newest is invalid. An AliasClaim is the request of one Ingress for one alias.
 
-// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests.
-// ingressesWithRule have a rule for that hostname, which always wins over an alias.
+// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests. ingressesWithRule
+// are the Ingresses that have a rule for that hostname. Such a rule always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
 	var winner *core.AliasClaim
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
-	for _, alias := range st.Inputs.AliasClaimsByHost[key] {
+	for _, alias := range st.Inputs.AliasClaimsByHost[key] { // oldest first
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
@@ -35,7 +35,7 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		if why == "" && winner == nil {
 			why = st.WhyAliasRefused(alias)
 		}
-		if why == "" {
+		if why == "" { // The request is the first valid one, or it asks for the same thing as the winner.
 			if winner == nil {
 				winner = &alias
 			}
@@ -101,7 +101,7 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 		if e != alias.Entry {
 			ingress := e.Served
 			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).WhenServed
-			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
+			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes // Count only the paths, and not the fixed size of a host.
 		}
 	}
 	if bytesOfOtherIngresses > core.AliasAllowance {
@@ -140,8 +140,8 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
 	}
 	out.Host.Name = alias.Name
-	// The alias needs its own certificate. Choose it as for a separate host with the alias's name, whose Ingresses are those of the
-	// original host that are in the namespace that has requested the alias.
+	// The alias needs its own certificate. Choose it in a second build, as if the alias were a host of its own. That build sees only those
+	// Ingresses of the original host whose namespace has requested the alias.
 	namespace := alias.Entry.Served.Meta.Namespace
 	certificateBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
 	certificateBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool {

@@ -27,8 +27,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 		if e.Served.AppRootRedirect == nil || e.ClosedReason != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
-		// Find out whether "/" is taken, by an older app-root or by an older path of another namespace. If so, warn, unless this Ingress
-		// asks for the same redirect as the winner.
+		// Find out whether "/" is taken, by an older app-root or by an older path of another namespace.
 		rootOwner := winner
 		if rootOwner == nil {
 			rootOwner = olderOwnerOfRoot(candidates, e)
@@ -37,6 +36,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 			winner = e
 			continue
 		}
+		// "/" is taken, so warn, unless this Ingress asks for the same redirect as the winner.
 		sameAsWinner := winner != nil && reflect.DeepEqual(winner.Served.AppRootRedirect.Filters, e.Served.AppRootRedirect.Filters)
 		if !sameAsWinner {
 			setting := e.Served.Object.Setting("app-root")
@@ -85,8 +85,8 @@ func markAsHidingChecks(root claim.Path) *claim.Path {
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
-	// hostWideSetting already implements the needed rule: a setting of e applies to all Ingresses of the host, except to older
-	// Ingresses of other namespaces. So the Ingresses to which it does not apply are the possible owners.
+	// Reuse the rule of hostWideSetting: a setting that e turns on applies to all Ingresses of the host, except to older Ingresses of other
+	// namespaces. So the Ingresses to which it does not apply are exactly the possible owners.
 	var appRoot hostWideSetting
 	appRoot.add(e)
 	for i := range candidates {

@@ -27,7 +27,7 @@ import (
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
 	maxCanaries = 100
-	// defaultCookieName is used when model.Cookie.Name is empty.
+	// defaultCookieName is the name of the sticky-session cookie if the annotations set none.
 	defaultCookieName = "INGRESSCOOKIE"
 	// markDigits is the length of the hash that identifies a canary in a sticky-session cookie.
 	markDigits = 8
@@ -53,12 +53,13 @@ func (c *candidate) canaryKey() canaryKey {
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
-	// The strength Selects stands for a login or an allow-list. Rate limits and deny-lists are weaker.
+	// StrengthOf ranks the access control of the EdgePolicies. Selects stands for a login or an allow-list, and rate limits and deny-lists
+	// rank lower.
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyAccessFingerprint) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
 
-// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
+// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of mainPaths, the paths that the host serves.
 func (ib *ingressBuild) indexCanaries(mainPaths []candidate) {
 	entries := ib.Inputs.CanariesByHost[ib.key]
 	if len(entries) == 0 {
@@ -130,7 +131,7 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 			continue
 		}
 		canaryFilter.List = append(canaryFilter.List, target)
-		totalShare += float64(target.Weight) / float64(target.Total)
+		totalShare += float64(target.Weight) / float64(target.Total) // for example, 10 of 100
 		if totalShare > maxShare && target.Weight > 0 {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
@@ -164,7 +165,8 @@ func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	return true
 }
 
-// buildCanary resolves the canary c of a main path, and returns false if it cannot be used.
+// buildCanary resolves the backend of the canary c. main is its main path, and route is the route of that path. It returns false if the
+// canary cannot be used.
 func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
 	if !ib.checkCanaryAccessControl(c, main) {
 		return canary.Canary{}, false
@@ -188,11 +190,13 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	if choice.Cookie && !mainPathIsRegex { // A regex cannot be the Path attribute of a cookie.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
+	// Variant distinguishes upstreams for the same Service port that have different balancing settings.
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
 	ib.UsedUpstreams = append(ib.UsedUpstreams, ref)
 	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
 	// Record where the canary comes from: kind, namespace, name, Service and port.
 	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
+	// With sticky sessions, the mark in the session cookie keeps a client on this canary.
 	if name := stickyCookieName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
 		target.Session = name
 		target.Mark = balancing.Cookie.Mark

@@ -16,8 +16,9 @@ import (
 // This file chooses the certificate of one virtual host. For example, if two Ingresses name different Secrets for shop.example.com,
 // the Secret of the older Ingress is used, and the newer Ingress gets a warning.
 //
-// An ingressBuild builds that host: ib.Name is the hostname, and ib.entries holds the Ingresses that use it, oldest first. Served is the
-// version of each that is in effect. A "section" is one element of an Ingress's spec.tls list, which is in IngressTLS.TLS.
+// An ingressBuild builds that host. ib.Name is the hostname, and ib.entries holds the Ingresses that use it, oldest first. Each entry has
+// the version of the Ingress that is in effect (Served), and the newest version (Parsed). A "section" is one element of an Ingress's
+// spec.tls list. The parsed sections are in IngressTLS.TLS.
 
 // maxSectionsTried limits the sections that are searched for a matching certificate when no section lists the host. Without a
 // limit, one Ingress with thousands of hosts and sections could take seconds to build.
@@ -37,7 +38,8 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
-	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first.
+	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. The loop goes on after that, to record the
+	// other Ingresses with TLS, and to warn those that name another Secret.
 	var winner tlsCandidate
 	for _, e := range ib.entries {
 		c, ok := ib.findTLSSection(e.Served)
@@ -70,12 +72,13 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return ib.certificateOf(winner), true
 }
 
-// mustKeepDefaultCertificate keeps one namespace from replacing the working certificate of another. For example, shop/web has no
-// spec.tls, and serves its host with a default certificate that is valid for it. A newer Ingress blog/web for the same host, here c,
-// names its own Secret. That Secret is then ignored.
+// mustKeepDefaultCertificate reports whether the Secret of c must be ignored, so that one namespace cannot replace the working certificate
+// of another. For example, the oldest Ingress, shop/web, has no spec.tls, and serves its host with a default certificate that is valid for
+// it. c belongs to blog/web, a newer Ingress for the same host, and names its own Secret. That Secret is then ignored.
 func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCandidate) bool {
 	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
-	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.
+	// There is nothing to protect if there is no default certificate, if c names the default certificate's Secret, or if both Ingresses are in
+	// the same namespace.
 	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.ingress.Meta.Namespace {
 		return false
 	}
@@ -187,7 +190,7 @@ func (ib *ingressBuild) certificateOf(c tlsCandidate) model.CertificateID {
 				"write a certificate for the host",
 			key, cert.FormatNames(), ib.Name)))
 		return ""
-	case err != nil: // Keep the Secret's ID, because the proxy may still have its last good certificate.
+	case err != nil: // The Secret is invalid. Return its ID anyway, because the proxy may still have its last good certificate.
 		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
 			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
 	}

@@ -18,10 +18,11 @@ import (
 //
 // ib builds one virtual host. ib.entries lists the host's Ingresses, oldest first, and Served is the version of each that is in use.
 func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
-	// configuredCertificate appends its warnings and the Secrets that it reads to these lists.
+	// configuredCertificate appends its warnings to ib.Problems, and the Secrets that it reads to ib.SeenSecrets. Remember the lengths of both
+	// lists, to see later what it has added.
 	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
-	configured, hasTLS := ib.configuredCertificate()
+	configured, hasTLS := ib.configuredCertificate() // configured names the host's Secret, or is "" for the default certificate
 	if len(ib.entries) == 0 {
 		return configured, hasTLS
 	}
@@ -31,7 +32,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// ACME certificates are candidates unless the host's oldest Ingress has opted out of ACME.
 	var acmeKeys []snapshot.Key
 	if acmeRequester != nil || ib.entries[0].Served.IngressTLS.ACME != claim.ACMERefused {
-		acmeKeys = ib.Options.ACME.StoredFor(ib.Name)
+		acmeKeys = ib.Options.ACME.StoredFor(ib.Name) // A key is the namespace and name under which a certificate is stored.
 	}
 	configuredKeys := ib.configuredCandidates(configured)
 
@@ -59,12 +60,12 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return chosen, true
 	}
 
-	// If another certificate has beaten the host's own Secret, tell the user why, for example because the Secret's has expired.
+	// If another certificate was chosen instead of the one in the host's Secret, tell the user why. For example, the latter has expired.
 	if configured != "" && chosen != configured {
 		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
-	// This host has not requested ACME, so nothing renews an ACME certificate for it. The exception is a wildcard that the administrator
-	// has ordered in headgate.yaml, which is meant for all hosts that name no Secret.
+	// This host has not requested ACME, so if it uses an ACME certificate, warn that nothing renews that certificate. The exception is a
+	// wildcard certificate that the administrator has ordered in headgate.yaml, which is meant for all hosts that name no Secret.
 	namesSecret := configured != "" || hadSecretWarning
 	isAdministratorsWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
 	isMeantForHost := isAdministratorsWildcard && !namesSecret
@@ -74,7 +75,8 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	return chosen, true
 }
 
-// chooseWithoutACMERequest chooses for a host that has not requested ACME. It only gets an ACME certificate that clients accept.
+// chooseWithoutACMERequest chooses the certificate of a host that has not requested ACME. Such a host gets an ACME certificate only if
+// clients would accept that certificate.
 func (ib *ingressBuild) chooseWithoutACMERequest(configuredKeys, acmeKeys []snapshot.Key) certs.Choice {
 	choice := ib.chooseMostUsable(configuredKeys, acmeKeys)
 	clientsRejectIt := choice.Rank < certs.Expiring // The lower ranks include expired certificates and those of a staging CA.
@@ -84,8 +86,9 @@ func (ib *ingressBuild) chooseWithoutACMERequest(configuredKeys, acmeKeys []snap
 	return choice
 }
 
-// dropSecretWarningsSolvedByACME removes the warnings about the host's Secret that no longer matter, and reports whether there were any.
-// A missing Secret is fine once an ACME certificate is ordered or chosen. An unusable Secret is fine only once one is chosen.
+// dropSecretWarningsSolvedByACME removes the warnings about the host's Secret that ACME makes irrelevant, and reports whether there were
+// any. It looks at ib.Problems from the index firstNewProblem on. A missing Secret is fine once an ACME certificate is ordered or chosen.
+// An unusable Secret is fine only once an ACME certificate is chosen.
 func (ib *ingressBuild) dropSecretWarningsSolvedByACME(firstNewProblem int, choice certs.Choice) bool {
 	isSolved := func(p problem.Problem) bool {
 		if p.Reason == problem.SecretNotFound {
@@ -116,7 +119,9 @@ func (ib *ingressBuild) configuredCandidates(configured model.CertificateID) []s
 	if configured != "" {
 		keys = append(keys, certs.KeyOf(configured))
 		if ib.stage.certs.LastGoodCertificate(keys[0]) == nil {
-			return keys // the Secret is broken; the proxy keeps its last good certificate, or falls back to the default one by itself
+			// The Secret is broken. The proxy keeps the last good certificate that it has, or else falls back to the default certificate by itself.
+			// So the default certificate must not be chosen here.
+			return keys
 		}
 	}
 	if ib.stage.defaultCertificateCovers(ib.key) {

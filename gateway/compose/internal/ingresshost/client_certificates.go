@@ -24,7 +24,8 @@ import (
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
 func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority {
-	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace) // In supplies the default namespace.
+	// The reference may omit the namespace. In then fills in the namespace of the Ingress.
+	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace)
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
 	}
@@ -33,7 +34,7 @@ func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority
 			fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name here", key, ingress.Meta.Namespace))
 		return nil
 	}
-	// Rebuild the host when the Secret changes, and have the daemon fetch the Secret by name.
+	// SeenSecrets makes the host be rebuilt when the Secret changes. BackendSecretKeys makes the daemon fetch the Secret by name.
 	ib.SeenSecrets = append(ib.SeenSecrets, key)
 	ib.BackendSecretKeys = append(ib.BackendSecretKeys, key)
 	secret := ib.Inputs.Secrets[key]
@@ -63,7 +64,7 @@ func clientCAProblem(ingress *versions.Version, reason problem.Reason, message s
 	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).WithOutcome(problem.PathsClosed)
 }
 
-// unknownCAName is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
+// unknownCAName is a CA identifier that matches no CA in nginx.conf. A route with it responds to HTTPS requests with 503.
 const unknownCAName = "none"
 
 // requireClientCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
@@ -73,7 +74,8 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 		return ""
 	}
 	ownSettings := c.Version.IngressTLS.ClientCertificates
-	// A host has only one CA in its TLS handshake. An Ingress that names a different or an unusable CA fails closed.
+	// A host has only one CA in its TLS handshake. usesHostCA is false for an Ingress that names a different or an unusable CA, and such an
+	// Ingress fails closed.
 	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
@@ -90,7 +92,7 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	if inheritsSettings {
 		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
 	}
-	// If the CA of the other Ingress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
+	// If the CA of hostWideIngress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
 	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
 		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
 		if !verification.Cleartext {
@@ -104,10 +106,10 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	return ""
 }
 
-// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil.
+// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of the Ingress e, or nil.
 func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	for _, requester := range ib.handshake.mutualTLSIngresses {
-		// Another namespace must not be able to lock the clients out of an existing Ingress.
+		// Skip a younger requester from another namespace, which must not be able to lock the clients out of an existing Ingress.
 		isYounger := core.CompareAge(requester, e) > 0
 		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
@@ -120,8 +122,9 @@ func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	return nil
 }
 
-// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. That is the case for the path prefixes that are
-// never redirected, such as ACME challenges, and if its Ingress neither requires client certificates nor redirects to HTTPS.
+// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. There are two cases. The path may have one of the
+// prefixes that are never redirected to HTTPS, such as that of ACME challenges. Or its Ingress neither requires client certificates nor
+// redirects to HTTPS.
 func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	exempt := func(prefix string) bool { return strings.HasPrefix(c.Path.Value, prefix) }
 	if slices.ContainsFunc(ib.Options.Settings.NoTLSRedirectPrefixes, exempt) {
@@ -144,8 +147,9 @@ func (ib *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.V
 		requester.Key(), ib.Name, requester.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
-	// The other Ingress's Secret may be missing because cert-manager has yet to issue it, and this Ingress may be the ACME solver for
-	// exactly that. WaitsFor marks the problem as temporary, so that the admission webhook does not reject the solver.
+	// The requester's Secret may be missing only because cert-manager has not issued it yet. The Ingress of c may be the ACME solver that
+	// cert-manager needs in order to issue it. WaitsFor marks the problem as temporary, so that the admission webhook does not reject that
+	// solver.
 	secret := requester.IngressTLS.ClientCertificates.Secret.In(requester.Meta.Namespace)
 	ib.Problems = append(ib.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why

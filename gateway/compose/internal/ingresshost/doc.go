@@ -1,6 +1,9 @@
-// Package ingresshost is the stage that builds the hosts of Ingresses, with the behaviour of ingress-nginx.
+// Package ingresshost turns Ingresses into the proxy's virtual hosts, with the behaviour of ingress-nginx. It is one stage of a build,
+// which converts the Kubernetes objects into the proxy's configuration.
 //
-// All Ingresses with the same host name are built together, because each can affect the others: the oldest wins a path, one regular
-// expression changes how all paths match, and they share one TLS handshake. Start with ingressBuild.build in host.go. The package
-// routing builds the individual routes. The package rulehost is the counterpart for Gateway API.
+// All Ingresses with the same hostname are built together, because each can affect the others. If several have the same path, the oldest
+// wins. One regular expression changes how all paths match. And all of them share one TLS handshake.
+//
+// Start with ingressBuild.build in host.go. The package routing builds the individual routes. The package rulehost is the counterpart for
+// Gateway API.
 package ingresshost

@@ -11,22 +11,29 @@ import (
 	"headgate/gateway/model"
 )
 
-// droppedPaths builds the routes that return 503 for paths that exceed a host's size quota. Without such routes, the requests for a
-// dropped path would fall through to a less specific path, which may lack its access control.
+// droppedPaths builds the "blocking" routes, which return 503 for the paths that are dropped because they exceed a host's size quota.
+// Without such routes, the requests for a dropped path would fall through to a less specific path, which may lack its access control.
 //
 // The blocking routes need space too, so one short blocking prefix stands for many dropped paths. It consists of the longest served
 // Prefix path above them, a slash, and extraBytes more bytes. For example, if /api is served and extraBytes is 3, the blocking prefix
 // /api/ord blocks both /api/orders and /api/ordinals. Paths that other namespaces have below it are still served.
 type droppedPaths struct {
-	// hostQuota provides three parallel lists in matching order: the host's routes, the Ingress paths that they come from (candidates),
-	// and their sizes. Throughout this file, i is an index into these lists.
+	// hostQuota provides three parallel lists in matching order: routes has the host's routes, candidates has the Ingress paths that they come
+	// from, and routeSizes has their sizes. Throughout this file, i is an index into these lists.
 	*hostQuota
-	dropped                  []bool // by route index
-	extraBytes               int
-	servedPrefixes           map[string]struct{}     // in lower case
-	servedPrefixLengths      []int                   // without duplicates, longest first
-	blockedByOwnPath         map[int]struct{}        // the dropped routes whose path is so short that a blocking prefix would save nothing
-	routeIndexByMatch        map[model.PathMatch]int // for the match of each blocking prefix, the oldest route that it blocks
+	dropped    []bool // by route index
+	extraBytes int
+
+	// servedPrefixes has the Prefix paths that are still served, in lower case. servedPrefixLengths has their lengths, without duplicates and
+	// longest first.
+	servedPrefixes      map[string]struct{}
+	servedPrefixLengths []int
+	// blockedByOwnPath has the indexes of the dropped routes whose path is so short that a blocking prefix would save nothing. Such a route
+	// keeps its path, and returns 503.
+	blockedByOwnPath map[int]struct{}
+	// routeIndexByMatch has the match of each blocking prefix. The value is the index of the oldest route that the prefix blocks.
+	routeIndexByMatch map[model.PathMatch]int
+	// regexPrefixesByNamespace has the blocking prefixes that stand for dropped regexes.
 	regexPrefixesByNamespace map[string]*blockingPrefixSet
 }
 
@@ -38,7 +45,7 @@ type blockingPrefixSet struct {
 	minLengthByStart map[string]int
 }
 
-// maxLiteralPrefix limits how many bytes of a regex's literal prefix are used.
+// maxLiteralPrefix limits how many bytes of a regex's literal prefix are used. That prefix is the plain text with which the regex begins.
 const maxLiteralPrefix = 1024
 
 func newDroppedPaths(quota *hostQuota, dropped []bool, extraBytes int) *droppedPaths {
@@ -72,7 +79,8 @@ func (d *droppedPaths) indexServedPrefixes() {
 	d.servedPrefixLengths = slices.Compact(d.servedPrefixLengths)
 }
 
-// prefixLengths returns the length of the blocking prefix for a path, and the length of the longest served prefix above the path.
+// prefixLengths returns the length of the blocking prefix for a path, and the length of the longest served prefix above the path. For
+// /api/orders, with /api served and an extraBytes of 3, these are the lengths of "/api/ord" and "/api".
 func (d *droppedPaths) prefixLengths(path string) (blockingLength, servedLength int) {
 	for _, n := range d.servedPrefixLengths {
 		endsInsideSegment := n < len(path) && path[n] != '/' // for example, /api in /apiary
@@ -105,8 +113,9 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 	d.addBlockingRegex(i, model.Lower(path[:blockingLength]))
 }
 
-// blockRegexIfNeeded blocks the regex route with index i if it is dropped. It also drops and blocks a regex that could take the
-// requests of a dropped regex of the same namespace, because it might serve them without their access control.
+// blockRegexIfNeeded blocks the regex route with index i if it is dropped. If the route is not dropped, but could take the requests of an
+// earlier dropped regex of its namespace, it is dropped and blocked too. Otherwise it might serve those requests without their access
+// control.
 func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 	literalPrefix, _ := model.LiteralStart(match.Value) // such as "/api/v" for the regex /api/v[0-9]+
 	if literalPrefix == "" {
@@ -118,7 +127,8 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 		return
 	}
 	d.dropped[i] = true
-	// A short regex stays in place and returns 503 itself. That would not help if it was dropped for being slow to run.
+	// A short regex stays in place and returns 503 itself. The exception is a regex that was dropped for being slow, which must not run at
+	// all.
 	if _, slow := d.droppedSlowRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
@@ -160,19 +170,21 @@ func (s *blockingPrefixSet) add(text string) {
 	}
 }
 
-// mayLoseRequestsTo reports whether a regex could take requests that one of the prefixes should block.
-// For the prefix /adm, there are two ways:
+// mayLoseRequestsTo reports whether a regex with the given literal prefix and length could take requests that one of the blocking prefixes
+// should block. For the blocking prefix /adm, there are two ways:
 //   - The regex lies within the prefix, like /admin/.*.
 //   - The regex is broader than the prefix, and long enough to be tried first, like /a[a-z]+/list.
 func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength int) bool {
 	if s == nil {
 		return false
 	}
+	// The first way: the regex's literal prefix starts with a blocking prefix.
 	for n := 1; n <= len(literalPrefix); n++ {
 		if _, found := s.prefixes[literalPrefix[:n]]; found {
 			return true
 		}
 	}
+	// The second way: a blocking prefix starts with the regex's literal prefix.
 	shortest, found := s.minLengthByStart[literalPrefix]
 	return found && regexLength >= shortest
 }
@@ -200,7 +212,7 @@ func (d *droppedPaths) buildRoutes() []*model.Route {
 	for match := range d.routeIndexByMatch {
 		pending = append(pending, match)
 	}
-	// Sort the longest regexes first. Prefix matches have no literal prefix, so they come last.
+	// Sort the blocking regexes by their literal text (Under), longest first. Under is "" for Prefix matches, so those come last.
 	slices.SortFunc(pending, func(a, b model.PathMatch) int {
 		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value))
 	})

@@ -30,8 +30,9 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
-// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.NginxErrorsByName has nginx's error message for
-// each server block that failed in an earlier reload.
+//
+// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first. ib.NginxErrorsByName has nginx's error message for
+// each server block that failed in an earlier reload, by the block's ID.
 func (ib *ingressBuild) chooseHandshake() {
 	clientCA, caIngress := ib.chooseClientCA()
 	ciphers, cipherIngress := ib.chooseCiphers()
@@ -83,8 +84,8 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
-		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets
-		// its own block, which counts against the quota.
+		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets its own
+		// block, and so the quota on server blocks limits the wildcard hosts too.
 		hashInputs = append(hashInputs, string(name))
 	}
 	if ib.key.Class != "" {
@@ -107,8 +108,8 @@ func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 	return ""
 }
 
-// chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
-// request client certificates are served only if they use the same CA.
+// chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that request
+// client certificates are served only if they use the same CA. The function records all this in ib.handshake.
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
 	for _, e := range ib.entries {

@@ -19,14 +19,14 @@ import (
 // ingressBuild builds one virtual host from all Ingresses with its hostname. As in ingress-nginx, each Ingress can affect the paths of
 // the others. For example, a regex in one Ingress can change how the paths of another are matched. Start reading at the method build.
 //
-// The embedded Builder makes the routes, and calls back the methods ServedName, HasName and Finish.
+// The embedded Builder makes the routes. While it does so, it calls the methods ServedName, HasName and Finish of this type.
 type ingressBuild struct {
 	routing.Builder
 	stage              *Stage
 	key                model.HostKey
 	currentPath        *candidate                // the path whose route is being made
 	entries            []*core.Entry             // the host's Ingresses, oldest first
-	alias              model.HostName            // set while building a copy of the host under another name, as server-alias requests
+	alias              model.HostName            // an extra hostname (see server-alias), set while a copy of the host is built for it
 	aliasWithdrawn     bool                      // an invalid edit has removed the alias, but the last good version is still served
 	losses             []loss                    // paths that have lost a conflict
 	hasRegexes         bool                      // some paths are regexes
@@ -43,7 +43,8 @@ func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCach
 	return ib
 }
 
-// Build rebuilds the hosts that are marked as dirty, and their aliases.
+// Build rebuilds the hosts that are marked as dirty, which means that their inputs have changed. It also rebuilds their aliases. An alias
+// is an extra hostname of a host, such as www.shop.example for shop.example.
 func (st *Stage) Build(backends routing.BackendCache) {
 	st.markHostsWithChangedSharedCertificate()
 	st.Inputs.MarkAliasesDirty()
@@ -55,14 +56,15 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			ib.indexCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
+			// An alias has no paths of its own. Passing nil for the paths reports each canary of this hostname as unmatched.
+			ib.indexCanaries(nil)
 			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
 			ib.Problems = append(original.Problems, ib.Problems...)
 		case len(ib.entries) > 0:
 			st.replaceHost(key, new(ib.build()))
 		default: // No Ingress has this hostname any more, except perhaps canaries.
-			ib.indexCanaries(nil)
+			ib.indexCanaries(nil) // reports those canaries as unmatched
 			st.replaceHost(key, nil)
 		}
 		st.AllProblems.Set("host", key.Text(), ib.Problems)
@@ -85,7 +87,8 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.CertificateOrders.Set(key, order)
 	st.recordPassthrough(key, next)
 	st.recordACMESolvers(key)
-	// Add the host to, or remove it from, the set of hosts that a later stage searches for gaps in access control.
+	// Gaps.Suspects is the set of hosts that a later stage searches for gaps in access control. Mark adds the host to the set if the condition
+	// is true, and removes it otherwise.
 	collection.Mark(st.Gaps.Suspects, key, next != nil && st.mayBypassAccessControl(next))
 	previous := st.Hosts[key]
 	if next == nil {
@@ -99,6 +102,7 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	if previous != nil {
 		st.routing.Release(core.HostUnit(key), &previous.Output, dependencies)
 	}
+	// ChangedHosts collects the differences from the previous build. nil stands for a deleted host.
 	switch {
 	case next == nil:
 		st.ChangedHosts[key] = nil
@@ -142,23 +146,25 @@ func reuseUnchangedParts(previous, next *Built) {
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (ib *ingressBuild) build() Built {
 	candidates := ib.assignPaths() // A candidate is one path of one Ingress.
+	// Collect the protected paths whose regex is invalid. They are not served, and are passed on at the end of this function.
 	protectedInvalidRegexes := ib.routesOfProtectedInvalidRegexes(candidates)
 	candidates = ib.orderPaths(candidates)
 	candidates = ib.withAppRoot(candidates) // adds the redirect of an app-root annotation
 	host := &model.Host{Name: ib.Name, Regex: ib.hasRegexes}
-	// Remember which problems concern the certificate, because TLS passthrough removes them below.
+	// Remember the range of ib.Problems that concerns the certificate. If the host turns out to use TLS passthrough, that range is removed.
 	beforeCertificate := len(ib.Problems)
-	host.Certificate, host.TLS = ib.chooseCertificate()
+	host.Certificate, host.TLS = ib.chooseCertificate() // also fills ib.ingressesWithTLS
 	afterCertificate := len(ib.Problems)
 	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
 	lacksTLS := func(c candidate) bool { return !ib.ingressesWithTLS.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
-	ib.chooseHandshake()
+	ib.chooseHandshake() // sets ib.handshake
 	ib.indexCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
 		c := &candidates[i]
 		ib.currentPath = c
+		// Route makes the route, and calls Finish, which reads ib.currentPath.
 		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
 		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
 		host.Routes = append(host.Routes, r)
@@ -170,12 +176,14 @@ func (ib *ingressBuild) build() Built {
 		ib.Problems = slices.Delete(ib.Problems, beforeCertificate, afterCertificate)
 	}
 	ib.enforceQuota(host, candidates) // limits the size of each namespace's routes, so that the host fits into the proxy's state
+	// Rest handles the requests that match no route.
 	host.Rest = ib.routeForUnmatched(host, candidates)
 	out := Built{Output: ib.Done(host)} // the host, and the objects that it depends on
 	out.acmeOrder = ib.acmeOrder
-	out.server = ib.handshake.request
+	out.server = ib.handshake.request // asks for an nginx server block with the host's special TLS settings, if it has any
 	out.passthrough = passthrough
-	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
+	// Some protected paths are not served: the "losers" of a conflict with an older Ingress, and the invalid regexes. Pass them on, so that a
+	// later stage can keep their requests away from unprotected routes.
 	if unserved := slices.Concat(ib.routesOfProtectedLosers(candidates), protectedInvalidRegexes); len(unserved) > 0 {
 		out.UnservedProtectedPaths = &model.Host{Routes: unserved}
 	}
@@ -191,6 +199,7 @@ func (ib *ingressBuild) ServedName() model.HostName { return cmp.Or(ib.alias, ib
 // commonChecks returns the value of model.Route.Checks for a route that has only the configuration's global access control.
 func (ib *ingressBuild) commonChecks() string { return ib.CommonChecksIn(ib.key.Class) }
 
+// HasName reports whether name is the hostname that is being built.
 func (ib *ingressBuild) HasName(name model.HostName) bool { return name == ib.ServedName() }
 
 // Finish adds the filters that depend on the host's other Ingresses. It returns a reason if the route must fail closed, and otherwise "".
@@ -207,10 +216,11 @@ func (ib *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 // warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applies such a
 // restriction to the whole host, but headgate applies it only to the paths of the snippet's own Ingress.
 func (ib *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
-	f, _ := model.FilterOf[snippet.Filter](r.Filters)
-	restrictsWholeHost := f.HostWideRestrictionField != "" // The field locates such a snippet in the manifest.
+	snippetFilter, _ := model.FilterOf[snippet.Filter](r.Filters) // the zero value if the route has no snippet
+	// HostWideRestrictionField is the place of such a server-snippet in the manifest, or "" if there is none.
+	restrictsWholeHost := snippetFilter.HostWideRestrictionField != ""
 	if restrictsWholeHost && len(ib.entries) > 1 {
-		warning := c.Version.Warning(f.HostWideRestrictionField, problem.HostConflict, fmt.Sprintf(
+		warning := c.Version.Warning(snippetFilter.HostWideRestrictionField, problem.HostConflict, fmt.Sprintf(
 			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
 				"check that each has those that it needs",
 			c.Version.Kind, ib.Name))
@@ -220,7 +230,8 @@ func (ib *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	}
 }
 
-// redirectAndRewrite returns the HTTPS redirect and the rewrite-target of a path.
+// redirectAndRewrite returns the filters for the HTTPS redirect and the rewrite-target annotation of a path. They are "inline" filters,
+// which the proxy's router applies itself.
 func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
@@ -228,7 +239,8 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	// A rewrite target applies only to a path that is matched as a regex, and not while the Ingress returns 503.
 	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
-		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
+		// The target is a full URL, and Origin is its scheme, host and port. As in ingress-nginx, the client is redirected there at once, without
+		// an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
 	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && ib.ingressesWithTLS.appliesTo(c.Entry)

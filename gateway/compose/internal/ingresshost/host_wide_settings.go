@@ -2,16 +2,16 @@ package ingresshost
 
 import "headgate/gateway/compose/internal/core"
 
-// hostWideSetting holds the Ingresses that turn something on for a whole host, such as regular expressions or TLS. The setting
-// applies to their own namespaces and to younger objects, but never to the older paths of another namespace.
-// For example, a new Ingress of team-b that enables regular expressions does not change how the existing paths of team-a match.
+// hostWideSetting records the Ingresses that turn something on for a whole host, such as regular expressions or TLS. The setting applies to
+// every Ingress in their namespaces, and to every Ingress that is younger than the oldest of them. It never applies to an older Ingress of
+// another namespace. For example, a new Ingress of team-b that enables regular expressions does not change how the existing paths of team-a
+// match.
 type hostWideSetting struct {
 	oldest     *core.Entry         // the oldest Ingress that turns the setting on
 	namespaces map[string]struct{} // the namespaces of all Ingresses that turn it on
 }
 
 // add records that the Ingress e turns the setting on.
-
 func (s *hostWideSetting) add(e *core.Entry) {
 	if s.oldest == nil || core.CompareAge(e, s.oldest) < 0 {
 		s.oldest = e

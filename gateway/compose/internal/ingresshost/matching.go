@@ -16,7 +16,8 @@ import (
 // This file decides how, and in which order, the Ingress paths of one hostname are matched. It imitates ingress-nginx, but never lets
 // that expose a protected path, and never lets a new Ingress change the older paths of another namespace.
 //
-// A candidate is one path (Path) of one Ingress (Entry). orderPaths sets its fields matching, pattern, sortKey and duplicate.
+// A candidate is one path (Path) of one Ingress (Entry), and Version is the served version of that Ingress. orderPaths sets the candidate's
+// fields matching, pattern, sortKey and duplicate. A path is "protected" if its Ingress has access control, such as a login.
 //
 // Where two paths conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
 
@@ -60,6 +61,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		return candidates
 	}
 	ib.hasRegexes = true
+	// The host has regexes, but regex mode is only on if at least one of them is in effect.
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
 	unaffected, regexPaths := ib.splitByMatching(candidates, &regexes, regexMode)
 	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
@@ -79,7 +81,8 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	return slices.Concat(unaffected[:exactCount], regexPaths, unaffected[exactCount:])
 }
 
-// splitByMatching separates the unaffected paths from the others, which it converts to regexes.
+// splitByMatching separates the unaffected paths from the others, which it converts to regexes. A protected unaffected path is returned in
+// both lists.
 func (ib *ingressBuild) splitByMatching(
 	candidates []candidate, regexes *hostWideSetting, regexMode bool,
 ) (unaffected, regexPaths []candidate) {
@@ -102,8 +105,9 @@ func (ib *ingressBuild) splitByMatching(
 	return unaffected, regexPaths
 }
 
-// needsRegexDuplicate reports whether an unaffected path must also match as a regex. In ingress-nginx, a protected /admin would now
-// also protect /ADMIN, so it must do so here. A path that is exempt from its Ingress's login must not match more requests.
+// needsRegexDuplicate reports whether an unaffected path must also match as a regex. In ingress-nginx's regex mode, a protected /admin also
+// protects /ADMIN, so it must do so here. But a path that is exempt from its Ingress's login gets no duplicate, because the exemption must
+// not cover more requests.
 func (c *candidate) needsRegexDuplicate() bool {
 	return c.isProtected() && !c.Path.SkipsLogin()
 }
@@ -140,7 +144,7 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if c.failsClosed() && !c.isProtected() {
 		return false
 	}
-	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c)
+	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c) // WhyUnmatchable is "" if the regex can be run.
 }
 
 // hasOnlyOutdatedRegexes reports whether the user has removed all regexes of the candidate's Ingress from this host, in an edit that
@@ -157,7 +161,7 @@ func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 // isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
 func (c *candidate) isProtected() bool {
 	hasUnenforceableAccessControl := c.Version.FailClosedReason != ""
-	return hasUnenforceableAccessControl || c.Version.HasRequestChecks() // A guard is an access check, such as a login.
+	return hasUnenforceableAccessControl || c.Version.HasRequestChecks()
 }
 
 // convertToRegex sets the pattern for a path in a host that has regexes. regexMode is false if none of those regexes is in effect,
@@ -195,7 +199,7 @@ func regexModePattern(path *claim.Path) string {
 // kubernetesPattern returns a pattern that is equivalent to the normal, case-sensitive matching of an Exact or Prefix path.
 func kubernetesPattern(path *claim.Path) string {
 	if path.Exact {
-		return urlmatch.MatchCase + regexp.QuoteMeta(path.Value) + `\z`
+		return urlmatch.MatchCase + regexp.QuoteMeta(path.Value) + `\z` // MatchCase is "(?-i)"; patterns ignore case by default.
 	}
 	trimmed := urlmatch.TrimTrailingSlashes(path.Value)
 	if trimmed == "/" {
@@ -210,12 +214,13 @@ func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, b
 	if c.Path.Regex || c.Path.HasOnlyPlainCharacters() {
 		return candidate{}, false
 	}
+	// RegexVerdicts has an entry for each pattern that the proxy has tried to compile. The entry is "" if that has succeeded.
 	compileError, checkedByProxy := ib.RegexVerdicts[c.Path.Value]
 	if compileError != "" {
 		return candidate{}, false
 	}
-	// A path that restricts access always gets its duplicate, which rejects requests until the proxy has checked the pattern.
-	// A public path can wait for that check, and needs no duplicate outside regex mode.
+	// A path that restricts access always gets its duplicate, which rejects requests until the proxy has checked the pattern. A public path
+	// gets its duplicate only in regex mode, and only after that check.
 	restrictsAccess := c.failsClosed() || c.Entry.AllowedClients != nil || c.isProtected()
 	runsAsRegex := regexMode && checkedByProxy
 	if !restrictsAccess && !runsAsRegex {
@@ -229,7 +234,8 @@ func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, b
 	return c, true
 }
 
-// dropCoveredRegexes removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
+// dropCoveredRegexes removes the regexes that could never match, because an unaffected Prefix path takes all their requests. For example,
+// the unaffected Prefix /a takes all requests of the regex "/a/.*".
 func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) []candidate {
 	prefixes := map[string]candidate{}
 	for _, c := range unaffected {
@@ -257,7 +263,8 @@ func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) [
 // anchorExactPaths makes an Exact path match only itself if the host also has the same path as a Prefix. In regex mode both would
 // otherwise become the same pattern, and one could expose the requests that the other protects.
 func anchorExactPaths(candidates []candidate) {
-	prefixes := map[string]*candidate{} // For each path, the oldest Prefix; a valid regex is preferred.
+	// For each path, find the oldest candidate that is not Exact. A stand-in is used only if there is no valid candidate.
+	prefixes := map[string]*candidate{}
 	for i := range candidates {
 		c := &candidates[i]
 		known := prefixes[c.Path.Value]
@@ -277,7 +284,8 @@ func anchorExactPaths(candidates []candidate) {
 	}
 }
 
-// anchorExactPath appends an end anchor to the pattern of an Exact path. For the path /a, a request for /a/b then goes to the Prefix.
+// anchorExactPath appends an end anchor to the pattern of an Exact path, where that is safe. prefix is the Prefix with the same path. For
+// the path /a, a request for /a/b then goes to the Prefix.
 func anchorExactPath(exact, prefix *candidate) {
 	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters() // An anchor would change its meaning.
 	if exact.matchesItselfOnly() || exact.matching == asStandIn || hasRegexSyntax {
@@ -292,8 +300,8 @@ func anchorExactPath(exact, prefix *candidate) {
 		}
 		return
 	}
-	// If its own Ingress enables regexes, the Exact path /a protects /a/b too. A younger Ingress or an invalid regex must not take
-	// those requests away from it.
+	// The Exact path has the stricter access control. If its own Ingress enables regexes, it runs as a regex, so /a protects /a/b too. A
+	// Prefix of a younger Ingress, or a stand-in for an invalid regex, must not take those requests away, so add no anchor then.
 	if exact.matching == asUserRegex {
 		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
 		if prefixIsYounger || prefix.matching == asStandIn {
@@ -313,8 +321,9 @@ func (c *candidate) matchesItselfOnly() bool {
 	return c.Path.Exact && strings.HasSuffix(c.pattern, `\z`)
 }
 
-// sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block
-// /shop/, so its sort key is shortened to make it sort after the older /shop.
+// sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, the stand-in for
+// "/shop/(" has the sort key "/shop/". Longer keys are tried first, so it would take the requests of an older /shop. Shortening its key to
+// "/shop" makes the lengths equal, and then the valid path is tried first.
 func sortStandInsAfterOlderPaths(candidates []candidate) {
 	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == asStandIn }) {
 		return
@@ -366,8 +375,8 @@ func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	})
 }
 
-// compareRegexes sorts regexes as ingress-nginx does: by length and then by text, both descending. It compares the paths as the user
-// wrote them.
+// compareRegexes sorts regexes as ingress-nginx does: by length and then by text, both descending. It compares sortKey, which is normally
+// the path as the user wrote it, and not the generated pattern.
 func compareRegexes(a, b candidate) int {
 	return cmp.Or(
 		cmp.Compare(len(b.sortKey), len(a.sortKey)),
@@ -403,6 +412,7 @@ func comparePaths(a, b candidate) int {
 // pathMatch converts a candidate into the match of its route.
 func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
+	// If regexes and unaffected paths are mixed, Under tells the proxy for which requests the regex takes precedence.
 	case c.matching != asKubernetesPath && ib.hasUnaffectedPaths:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
 	case c.matching != asKubernetesPath:

@@ -25,9 +25,11 @@ type Passthrough struct {
 
 // choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS.
 //
-// ib builds one host from its Ingresses, ib.entries, which are sorted oldest first. Of each entry, Served is the version in effect, and
-// Parsed is the newest version. candidates are the paths that these Ingresses ask for, and routes[i] is the route of candidates[i].
+// ib builds one host from its Ingresses, ib.entries, which are sorted oldest first. An entry is one Ingress. Its field Served is the
+// version that is in effect, and Parsed is the newest version. candidates are the paths that these Ingresses ask for, and routes[i] is the
+// route of candidates[i].
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
+	// The oldest suitable Ingress is chosen. The loop goes on after that, so that each later Ingress is told why its annotation is ignored.
 	var chosen *Passthrough
 	for _, e := range ib.entries {
 		if !e.Served.IngressTLS.Passthrough {
@@ -59,8 +61,9 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 	return chosen
 }
 
-// rootPathWithBackend returns the path "/" of an Ingress, whose backend gets the connections. It returns nil if there is no such path,
-// or if the gateway responds to it without a backend. The "/" that an app-root annotation adds for its redirect does not count.
+// rootPathWithBackend returns the path "/" of the Ingress e. The backend of that path gets the TLS connections. The result is nil if the
+// Ingress has no such path, or if the gateway responds to the path itself, without a backend. The "/" that an app-root annotation adds for
+// its redirect does not count.
 func rootPathWithBackend(e *core.Entry, candidates []candidate, routes []*model.Route) *candidate {
 	i := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 	if i < 0 || routes[i].RespondsItself() {
@@ -69,7 +72,7 @@ func rootPathWithBackend(e *core.Entry, candidates []candidate, routes []*model.
 	return &candidates[i]
 }
 
-// newPassthrough describes the TCP route from the HTTPS listener to the backend of the path "/".
+// newPassthrough describes the TCP route from the HTTPS listener to the backend of root, which is the path "/".
 func (ib *ingressBuild) newPassthrough(root *candidate) *Passthrough {
 	stream := claim.Stream{
 		Field: root.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: ib.ServedName(), Class: ib.key.Class,
@@ -100,6 +103,7 @@ func (ib *ingressBuild) warnOfUnusedPassthrough(e *core.Entry) {
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
 func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
+	// A named host must not be taken from an older Ingress of another namespace. model.AnyHost stands for rules without a hostname.
 	for _, older := range ib.entries[:slices.Index(ib.entries, e)] {
 		if ib.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
@@ -109,15 +113,15 @@ func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
 	return ib.whyCannotChangeTLS(e.Served) // for example, because the rule has no hostname
 }
 
-// bypassedAccessControl describes the access control that passthrough for e would skip, or returns "". Only e's namespace counts:
-// other namespaces have other backends, and must not be able to disable the passthrough.
+// bypassedAccessControl describes the access control that would be skipped if the Ingress e got its passthrough, or returns "". Only the
+// paths in e's namespace count. Other namespaces have other backends, and must not be able to disable the passthrough.
 func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		// Ignore other namespaces, and ACME challenges, which arrive over plain HTTP.
 		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
 		}
-		pathOwner := c.Entry                             // may be e itself
+		pathOwner := c.Entry                             // the Ingress that has this path, which may be e itself
 		inspectsRequests := c.Version.HasRequestChecks() // for example, with a login
 		// An Ingress whose access control cannot be enforced returns 503. Another Ingress's passthrough must not get around that.
 		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
@@ -127,7 +131,7 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), ib.Name)
 		}
-		if pathOwner.AllowedClients == nil { // That Ingress has no IP allow-list.
+		if pathOwner.AllowedClients == nil { // The path's Ingress has no IP allow-list.
 			continue
 		}
 		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the list of this path.
@@ -142,7 +146,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 	return ""
 }
 
-// warnOfHTTPOnlyFeatures warns about the features and paths that now apply only to plain HTTP, because the gateway cannot see inside TLS.
+// warnOfHTTPOnlyFeatures warns about the features and paths that apply only to plain HTTP on a passthrough host, because the gateway cannot
+// see inside TLS. root is the path "/" whose backend gets the TLS connections.
 func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
 	v := root.Version
 	needsDecryptedRequests := func(f model.Filter) bool {
@@ -153,7 +158,7 @@ func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []can
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))
 	}
-	// Warn each Ingress once if it has a path with another backend, because HTTPS requests no longer reach that backend.
+	// Warn each Ingress once if it has a path with another backend than root's, because HTTPS requests cannot reach that backend.
 	warned := map[*core.Entry]bool{}
 	for _, c := range candidates {
 		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
@@ -167,7 +172,8 @@ func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []can
 	}
 }
 
-// recordPassthrough updates the list of passthrough hosts, from which TCP streams are built later. next is nil if the host was deleted.
+// recordPassthrough updates the list of passthrough hosts after a host was rebuilt. next is the rebuilt host, or nil if it was deleted. A
+// later stage builds TCP streams from that list, and DirtyStreams tells it to rebuild them.
 func (st *Stage) recordPassthrough(key model.HostKey, next *Built) {
 	if _, had := st.Passthroughs[key]; had {
 		delete(st.Passthroughs, key)

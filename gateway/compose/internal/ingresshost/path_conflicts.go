@@ -21,14 +21,15 @@ import (
 
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
-	routing.ClaimedPath // the Path, the Entry and Version of its Ingress, and the normalized text of the path (Value)
+	// ClaimedPath has the path (Path), its normalized text (Value), its Ingress (Entry), and the served version of that Ingress (Version).
+	routing.ClaimedPath
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
 	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
 	matching  matching // how the path is compared with the path of a request
 	pattern   string   // the regular expression that is run
 	sortKey   string   // determines the matching order
-	duplicate bool     // the host also matches the same path in another way
+	duplicate bool     // this is a second copy of a path that must be matched in two ways
 }
 
 // pathKey identifies a path. Two paths of a host conflict if their keys are equal.
@@ -54,7 +55,7 @@ func (ib *ingressBuild) assignPaths() []candidate {
 	candidates := make([]candidate, 0, len(ib.entries[0].Served.Host(ib.key).Paths)) // Most hosts have one Ingress.
 	winners := map[pathKey]candidate{}
 	for _, e := range ib.entries { // the host's Ingresses, oldest first
-		paths := e.Served.Host(ib.key).Paths
+		paths := e.Served.Host(ib.key).Paths // the paths that the served version of the Ingress has for this host
 		for i := range paths {
 			c := ib.newCandidate(e, &paths[i])
 			key := c.key()
@@ -78,7 +79,8 @@ func (ib *ingressBuild) newCandidate(e *core.Entry, p *claim.Path) candidate {
 	return c
 }
 
-// assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
+// assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/". The code calls a default
+// backend a Fallback, and treats it as a Prefix path "/".
 func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range ib.entries {
@@ -112,9 +114,9 @@ type loss struct {
 	winner *claim.Path
 }
 
-// routesOfProtectedLosers returns a route for each protected path that has lost a conflict, with the winner's match and
-// the loser's access control.
-// These routes are not served. A later stage uses them to detect a winner that lacks that access control.
+// routesOfProtectedLosers returns a route for each path that has access control and has lost a conflict. The route combines the winner's
+// match with the loser's access control. These routes are not served. A later stage uses them to detect a winner that lacks that access
+// control.
 func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matchesByPath map[*claim.Path][]model.PathMatch
@@ -130,6 +132,7 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
+		// ib.losses is in the order of the conflicts, so ib.losses[i:] has any later conflict that the winner has lost.
 		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
@@ -153,7 +156,8 @@ func matchesOfFinalWinner(winner *claim.Path, laterLosses []loss, matchesByPath 
 	return matchesByPath[winner]
 }
 
-// ingressesWithEarlierRegexes returns the Ingresses of which a regex from before the latest edit is still in effect.
+// ingressesWithEarlierRegexes returns the Ingresses that still have a regex path from before their latest edit. Such a path is either still
+// served (Withdrawn), or is kept only to block its requests.
 func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	ingresses := map[*core.Entry]bool{}
 	for i := range candidates {
@@ -176,17 +180,18 @@ func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) 
 			continue
 		}
 		rejectedWhenParsed := c.Path.InvalidReason != ""
-		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != ""
+		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != "" // RegexVerdicts has the proxy's compile error for each regex.
 		if !rejectedWhenParsed && !rejectedByProxy {
 			continue
 		}
-		// Suppose that a user changes "/(admin)" to the invalid "/(admin|metrics". Only its prefix "/" is certain, so this typo would
-		// block the whole site. The earlier regex is a better guess at what needs protection, and it still applies.
+		// Suppose that a user changes "/(admin)" to the invalid "/(admin|metrics". All that is known about the invalid regex is that its paths
+		// start with "/", so blocking them would block the whole site. Skip it, because the earlier regex still applies, and is a better guess at
+		// what needs protection.
 		couldMatchAnyPath := urlmatch.LiteralPrefix(c.Path.Value) == "/"
 		if couldMatchAnyPath && hasEarlierRegex[c.Entry] {
 			continue
 		}
-		checks := ib.ChecksOfPath(c.Entry, c.Path)
+		checks := ib.ChecksOfPath(c.Entry, c.Path)                  // a fingerprint of the path's access control, or "" if it has none
 		hasOwnChecks := checks != "" && checks != ib.commonChecks() // the common checks are global, so every other route has them too
 		if hasOwnChecks {
 			// Vague flags the match as a placeholder, because its regex cannot be run.

@@ -19,18 +19,19 @@ import (
 // hostQuota divides the size limit of one host fairly among the namespaces that have paths on it. For example, if the limit is 1000 kB
 // and three namespaces need 100, 200 and 5000 kB, each may use 700 kB. Only the third namespace loses paths.
 type hostQuota struct {
-	*ingressBuild                       // the state while the host is built; its HostBytes is the size limit
+	*ingressBuild                       // the host that is being built; it also provides the limits HostBytes and SlowRegexes
 	candidates           []candidate    // the Ingress paths of the host
 	routes               []*model.Route // routes[i] belongs to candidates[i]
 	indexesByAge         []int          // indexes of the candidates, oldest Ingress first
 	routeSizes           []int64        // bytes of each route
 	maxBytesPerNamespace int64          // the same for all namespaces; fairshare.Unlimited if all routes fit
-	// droppedSlowRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
+	// droppedSlowRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes (see dropSlowRegexes).
 	droppedSlowRegexes map[int]struct{}
 }
 
-// enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
-// changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
+// enforceQuota makes the routes of a host fit into the size limit. The proxy stores each host as one record, and an oversized record would
+// block all further changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses are
+// dropped, which means that they return 503.
 func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, maxBytesPerNamespace: fairshare.Unlimited}
 	quota.dropSlowRegexes()
@@ -53,6 +54,7 @@ func (q *hostQuota) measure() {
 	for _, i := range q.indexesByAge {
 		sorted.Routes = append(sorted.Routes, q.routes[i])
 	}
+	// RouteSizes counts shared data for the first route that has it, which is why the routes are sorted by age.
 	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
 	q.routeSizes = make([]int64, len(q.indexesByAge))
 	bytesByNamespace := map[string]int64{}
@@ -71,12 +73,13 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 
 // fitAttempt is one way to spend a namespace's quota.
 //
-// A dropped path must return 503. Otherwise its requests could go to another namespace's "/". The routes that block dropped paths need
-// space too, so they match only the first bytes of a path: one route for "/api/v" covers both /api/v1 and /api/v2. A shorter prefix
-// needs less space, but also blocks more requests that the other namespace should serve.
+// A dropped path must return 503. Otherwise its requests could go to another namespace's "/". So the dropped paths are replaced by
+// "blocking" routes, which return 503. To save space, a blocking route matches only the first bytes of a path: one route for "/api/v"
+// covers both /api/v1 and /api/v2. A shorter prefix needs fewer routes, but also blocks more requests that the other namespace should
+// serve.
 type fitAttempt struct {
-	servedSixteenths int64 // the part of the quota for served routes; the remainder is left for the blocking routes
-	extraBytes       int   // how far a blocking prefix extends below the served path above it; 1 for "/api/v" below /api
+	servedSixteenths int64 // how many sixteenths of the quota go to served routes; the remainder is left for the blocking routes
+	extraBytes       int   // the bytes that a blocking prefix adds to its served parent path and a slash; 1 gives "/api/v" below /api
 }
 
 // fitAttempts lists the attempts, best first. The first attempt serves the most paths and blocks the others most precisely.
@@ -116,7 +119,8 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 	return plan.buildRoutes()
 }
 
-// chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to maxServedBytes.
+// chooseDropped returns, for each route, whether to drop it. A namespace that exceeds its quota keeps its oldest routes, up to
+// maxServedBytes.
 func (q *hostQuota) chooseDropped(maxServedBytes int64) []bool {
 	dropped := make([]bool, len(q.routes))
 	for i := range q.droppedSlowRegexes {
@@ -156,7 +160,7 @@ func (q *hostQuota) dropSlowRegexes() {
 			slowIndexes = append(slowIndexes, i)
 		}
 	}
-	// SlowRegexes is the limit for the whole host. Divide it among the namespaces only if one of them could exceed its share.
+	// SlowRegexes is the limit for the whole host. If even a single namespace could have all the slow regexes, none needs to be dropped.
 	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(q.SlowRegexes) {
 		return
 	}
@@ -220,7 +224,8 @@ func sizeUpperBound(h *model.Host) int64 {
 	return int64(sum)
 }
 
-// reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
+// reportDropped reports to each Ingress how many of its paths are dropped. It skips the routes that already return 503 for another reason
+// (Unavailable), because that reason has its own report.
 func (q *hostQuota) reportDropped(dropped []bool) {
 	// A core.Entry stands for one Ingress.
 	firstDroppedPath := map[*core.Entry]*candidate{}

@@ -11,9 +11,9 @@ import (
 // Stage is the step of a build that turns Ingresses into virtual hosts. A build converts the Kubernetes objects into the proxy's
 // configuration. For example, all Ingress rules for shop.example.com become one virtual host. Stage keeps the hosts between builds.
 type Stage struct {
-	*core.State
-	certs   *certs.Stage
-	routing *routing.Stage
+	*core.State                // the inputs, options and problems that all stages share
+	certs       *certs.Stage   // the stage that parses TLS Secrets
+	routing     *routing.Stage // the stage that makes routes from paths
 
 	Hosts map[model.HostKey]*Built
 	// Passthroughs are the hosts whose TLS connections go to a backend undecrypted.

@@ -40,6 +40,7 @@ func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
 		s.changed = true
 		return
 	}
+	// The host needs no block of its own, or was removed. If no other host has a block either, the result cannot change.
 	if len(s.requestsByHost) == 0 {
 		return
 	}
@@ -84,7 +85,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 }
 
 // hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds, so that one namespace cannot take them all.
-// For example, if namespace A asks for three blocks and namespace B for one, the order is A1, B1, A2, A3.
+// For example, if namespace A asks for three blocks and namespace B for one, the order is: A's first, B's first, A's second, A's third.
 func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// Sort the hosts by the age of the Ingress that makes the request, oldest first.
 	keys := slices.SortedFunc(maps.Keys(s.requestsByHost), func(x, y model.HostKey) int {

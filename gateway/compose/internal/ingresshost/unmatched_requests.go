@@ -39,7 +39,7 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 		route.Filters = core.RespondingFilters(oldest.Served.UnmatchedFilters.List) // keeps only the redirects and snippet rules
 	}
 	if route.Filters != nil {
-		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.
+		// Add the check of the client certificate. If that check cannot be enforced, or if the host would become too large, drop the filters.
 		certificateError := ib.requireClientCertificate(c, route)
 		if certificateError != "" || !ib.hasRoomFor(host, route) {
 			route.Filters = nil
@@ -52,7 +52,8 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 	return route
 }
 
-// hasRoomFor reports whether the route still fits into the host's size limit. It tries a cheap estimate before the exact size.
+// hasRoomFor reports whether the route still fits into the host's size limit, ib.HostBytes. It tries a cheap estimate before the exact
+// size.
 func (ib *ingressBuild) hasRoomFor(host *model.Host, route *model.Route) bool {
 	room := ib.HostBytes - int64(luastate.FiltersSize([]*model.Route{route}))
 	return sizeUpperBound(host) <= room || routing.EncodedSizeOfRoutes(host.Routes, ib.DefaultProfile) <= room

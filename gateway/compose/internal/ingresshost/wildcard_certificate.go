@@ -8,15 +8,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// A host without TLS settings can "borrow" a certificate: shop.example.com may use that of an Ingress for *.example.com, or the default
-// certificate, if that is valid for the hostname (defaultCertificateCovers).
+// A host without TLS settings can "borrow" a certificate. For example, shop.example.com may use the certificate of an Ingress for
+// *.example.com. It may also use the default certificate, if that is valid for the hostname (defaultCertificateCovers).
 //
 // An ingressBuild builds one host. ib.key identifies the host by its hostname and Ingress class, and ib.entries are the Ingresses that
 // have rules for it, oldest first. The field Served of an entry is the version of the Ingress that is in use.
 
 // certificateOfWildcardHost finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
-// certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of
-// its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
+// certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of the
+// host's Ingresses has any spec.tls entry (AsksForTLS). Unlike in ingress-nginx, the certificate must be valid for the host.
 func (ib *ingressBuild) certificateOfWildcardHost() (model.CertificateID, bool) {
 	if id, found := ib.certificateOfWildcard(); found {
 		ib.ingressesWithTLS.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
@@ -52,8 +52,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			}
 			continue
 		}
-		// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
-		// In that case, readCertificate has no earlier version to return along with the error.
+		// Use the Secret if its certificate is valid for the host. Also use a Secret that broke while the daemon was down, because the proxy
+		// still has its last good certificate. In that case, readCertificate returns an error and no certificate.
 		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
 		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
@@ -63,8 +63,9 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	return "", false
 }
 
-// markHostsWithChangedSharedCertificate marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in
-// a default certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
+// markHostsWithChangedSharedCertificate marks the hosts for rebuilding that may borrow a certificate which has changed. If the TLS settings
+// of a wildcard host have changed (DirtyWildcards), those are the hosts below it. If the names in a default certificate have changed, they
+// are all hosts. The function scans all hosts, because an index would contain almost all of them anyway.
 func (st *Stage) markHostsWithChangedSharedCertificate() {
 	in := &st.Inputs
 	defaultChanged := st.readDefaultCertificate("") // "" stands for all classes without addresses of their own.

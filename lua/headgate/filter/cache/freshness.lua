@@ -12,11 +12,11 @@ local CACHEABLE_BY_DEFAULT = {
     [410] = true,
 }
 local NOT_FOUND = 404
-local MAX_SECONDS = 2 ^ 31
--- nginx cannot store a longer Vary header. The limit for Cache-Control keeps the pattern matching below fast.
+local MAX_SECONDS = 2 ^ 31 -- the cap for larger values, from RFC 9111 section 1.2.2
+-- nginx cannot store a Vary header that is longer than MAX_VARY_BYTES. The limit for Cache-Control keeps the pattern matching fast.
 local MAX_VARY_BYTES, MAX_CONTROL_BYTES = 128, 1024
--- A response that varies on one of these is not stored. "*" matches no request. The proxy overwrites the other headers, so the backend
--- would choose the variant by the proxy's value, while nginx would store it under the value that the client sent.
+-- A response whose Vary header lists one of these is not stored. "*" matches no request. The other four are headers that the proxy
+-- overwrites. The backend would choose the variant by the proxy's value, while nginx would store it under the value that the client sent.
 local UNSAFE_VARY = {
     ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true,
     ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
@@ -61,7 +61,8 @@ local function varies_safely(response)
     return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not client_chose_encoding)
 end
 
---- @treturn number|nil the freshness lifetime in seconds from s-maxage, max-age or Expires, before the age is subtracted
+--- Return the freshness lifetime that the backend has set with s-maxage, max-age or Expires.
+-- @treturn number|nil the lifetime in seconds, before the age is subtracted; nil if the backend has set none
 local function explicit_lifetime(directives, response, now)
     local lifetime = directives["s-maxage"] or directives["max-age"]
     if lifetime or not response.expires then
@@ -76,8 +77,9 @@ local function explicit_lifetime(directives, response, now)
     return response.expires - generated_at
 end
 
---- Report whether the policy's ttl applies. A 404 for HEAD is an exception. For example, "docker push" asks for a layer with HEAD, gets
--- 404, and uploads the layer. If the upload goes through another gateway host, nothing invalidates this host's cached 404.
+--- Report whether the policy's ttl applies to a response without a lifetime. It does not apply to a 404 for a HEAD request. For example,
+-- "docker push" asks for a layer with HEAD, gets 404, and uploads the layer. If the upload went through another gateway host, nothing would
+-- invalidate this host's cached 404.
 local function gets_default_ttl(response)
     return CACHEABLE_BY_DEFAULT[response.status] and not (response.is_head_request and response.status == NOT_FOUND)
 end

@@ -27,7 +27,8 @@ local function hex(bytes)
     return (bytes:gsub(".", function(c) return ("%02x"):format(c:byte()) end))
 end
 
---- Wrap a function so that its `count` (1 or 2) arguments must be strings. Other types would be unsafe to pass to C.
+--- Wrap f so that it raises an error unless its first `count` (1 or 2) arguments are strings. Other types would be unsafe to pass to C.
+-- `name` is the function's name in the error message.
 local function strings_only(name, count, f)
     return function(a, b)
         local second_is_invalid = count == 2 and type(b) ~= "string"
@@ -38,16 +39,18 @@ local function strings_only(name, count, f)
     end
 end
 
+-- A separate cjson instance, so that rejecting numbers such as NaN and 0x1F does not affect other users of cjson.
 local json = cjson.new()
 json.decode_invalid_numbers(false)
 
---- Decode strict JSON. Extra arguments, as in json.decode(r:body()), are dropped, because cjson would reject them.
+--- Decode strict JSON. The wrapper drops extra arguments, which cjson would reject. They occur if a plugin passes on all results of another
+-- call, as in json.decode(r:body()).
 -- @return the value, or nil and an error
 function _M.decode_json(text)
     return json.decode(text)
 end
 
--- Wrap a function so that only its time, not its instructions, counts against the plugin's CPU budget.
+-- Wrap a library function so that its Lua instructions do not count against the plugin's CPU budget. Its running time still counts.
 local function uncounted(f)
     return function(argument)
         local result, err = budget.uncounted(f, argument)

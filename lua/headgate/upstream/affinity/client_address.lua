@@ -55,8 +55,8 @@ function _M.new(options)
 end
 
 --- Store a binding that this host or another host has made.
--- nginx expires dict entries by the wall clock, so setting that clock forward would drop live bindings. We therefore give nginx a TTL
--- that is a day too long, and let find_binding check the real expiry against the monotonic time of the write.
+-- nginx expires dict entries by the wall clock, so setting that clock forward would drop live bindings. We therefore give nginx a TTL that
+-- is a day too long. find_binding checks the real expiry itself, using the monotonic time at which the binding was written.
 function _M.bind(dict, binding_key, address, ttl, now)
     local written_at = floor(now) -- stored in the entry's integer field "flags"
     dict:set(binding_key, address, ttl + MAX_CLOCK_JUMP, written_at)
@@ -82,7 +82,7 @@ end
 -- @tparam table ctx the load balancer's state for this request; ctx.tried holds the peers that have already failed it
 -- @tparam function pick_by_algorithm the upstream's normal load balancing, such as round robin
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- true would allow picking any peer, even an ejected one
+    ctx.any = false -- consider only available peers; true would also allow blocked peers, such as ejected ones
     local client_ip = unmap_ipv4(self.get("binary_remote_addr") or "")
     local now = floor(self.now())
     local binding_key = self.prefix .. client_ip

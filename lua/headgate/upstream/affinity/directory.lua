@@ -9,16 +9,18 @@ local sub = string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- Gives 16 characters of base64, which are all cookie-octets (RFC 6265 section 4.1.1).
+-- 12 bytes give 16 characters of base64, all of which are allowed in a cookie (RFC 6265 section 4.1.1).
 local HASH_BYTES = 12
 local NAME_LENGTH = 16
 local HALF = NAME_LENGTH / 2
 
+--- Return the keyed hash of a text, in the form of a name.
 function _M.hash(ngx, key, text)
     return ngx.encode_base64(sub(ngx.hmac_sha1(key, text), 1, HASH_BYTES))
 end
 
---- @tparam function name_of function(address) returns the name for an address
+--- Create an empty directory.
+-- @tparam function name_of function(address) returns the name for an address
 function _M.new(name_of)
     return setmetatable({ name_of = name_of, names = {} }, mt)
 end
@@ -55,7 +57,7 @@ function _M:name(peer)
     return sub(name, 1, HALF) .. sub(pod_name, HALF + 1)
 end
 
---- Index the peers by each half of their names. With several clusters, the second half is left out,
+--- Index the peers by each half of their names. With several clusters, the second half, which stands for the pod's address, is left out,
 -- because two clusters can use the same pod address.
 local function index_halves(self)
     local by_half = {}
@@ -78,7 +80,8 @@ function _M:find(peer_lists, name)
     if peer or #name ~= NAME_LENGTH then
         return peer
     end
-    -- No peer has exactly this name. Either the name was made for a NodePort, or its pod is now behind a NodePort.
+    -- No peer's own address hashes to this name. Either the name combines a NodePort and a pod, or it names a pod that is now behind a
+    -- NodePort. So look up each half.
     self.by_half = self.by_half or index_halves(self)
     return self.by_half[name:sub(1, HALF)] or self.by_half[name:sub(HALF + 1)]
 end
