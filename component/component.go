@@ -3,7 +3,7 @@
 // The Host offers the daemon's services, such as its configuration and its log. A Set runs the tasks of all components.
 //
 // The daemon keeps serving traffic when a component fails: the Set reports the failure in `headgate status` and retries. See "Add a host
-// feature" in CONTRIBUTING.md for an example, and docs/design/host-components.md for the reasons.
+// feature" in docs/development/daemons.md for an example, and docs/design/host-components.md for the reasons.
 package component
 
 import (
@@ -38,7 +38,8 @@ type Component struct {
 
 	// Layer adds objects to every snapshot.
 	Layer layers.Layer
-	// Reconfigure is called after each reload of headgate's configuration file, even if no sync run can follow.
+	// Reconfigure is called after each reload of headgate's configuration file. It does not depend on a sync run, so it is called even if no
+	// run can follow.
 	Reconfigure func(*config.Config)
 	// AfterBuild can return a modified copy of a build result, for example with more problems. It must not block.
 	AfterBuild func(*compose.Result) *compose.Result
@@ -79,9 +80,10 @@ type Stage int
 const (
 	// StopFirst stops a component together with the reconcile loop. It is the default.
 	StopFirst Stage = iota
-	// StopBeforeSources is for a component that reads objects while it finishes its last requests.
+	// StopBeforeSources is for a component that reads objects while it finishes its last requests. The sources, which deliver the Kubernetes
+	// objects to the daemon, are still running in this stage.
 	StopBeforeSources
-	// StopWithSources is for a component that provides objects. The proxy is still running in this stage.
+	// StopWithSources is for a component that provides objects, as the sources do. The proxy is still running in this stage.
 	StopWithSources
 	// StopLast is for a component that helps to diagnose a shutdown that hangs.
 	StopLast

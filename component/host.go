@@ -41,10 +41,10 @@ type Host struct {
 	FirstStart bool
 
 	Log     *slog.Logger
-	Paths   assemble.Paths
+	Paths   assemble.Paths   // the locations of headgate's files and sockets on this host
 	Machine assemble.Machine // describes this host's nginx installation, such as its version and modules
 
-	// Config is the configuration at the daemon's start. Use it for keys that need a restart.
+	// Config is the configuration at the daemon's start. Use it for the keys whose changes only take effect after a restart.
 	Config config.Config
 	// CurrentConfig returns the configuration after the last reload. Do not modify the result.
 	CurrentConfig func() *config.Config
@@ -77,7 +77,7 @@ type Host struct {
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
 	Traffic   *traffic.Meter // this host's request statistics
-	Metrics   *admin.Metrics
+	Metrics   *admin.Metrics // the daemon's Prometheus metrics
 	// Tokens checks the bearer tokens of the API.
 	Tokens *auth.Keyring
 }

@@ -39,8 +39,8 @@ func NewSet(log *slog.Logger, components ...Component) *Set {
 
 // Start tries once to start each task. When it returns, every port is either open or reported as failed.
 func (s *Set) Start(ctx context.Context) {
-	for _, task := range s.supervisors {
-		task.start(ctx)
+	for _, taskSupervisor := range s.supervisors {
+		taskSupervisor.start(ctx)
 	}
 }
 
@@ -49,9 +49,9 @@ func (s *Set) Start(ctx context.Context) {
 func (s *Set) Runner(stage Stage) func(context.Context) error {
 	return func(ctx context.Context) error {
 		var running sync.WaitGroup
-		for _, task := range s.supervisors {
-			if task.stage == stage {
-				running.Go(func() { task.run(ctx) })
+		for _, taskSupervisor := range s.supervisors {
+			if taskSupervisor.stage == stage {
+				running.Go(func() { taskSupervisor.run(ctx) })
 			}
 		}
 		<-ctx.Done()
@@ -62,9 +62,9 @@ func (s *Set) Runner(stage Stage) func(context.Context) error {
 
 // Failures lists the tasks that have failed and are being retried.
 func (s *Set) Failures() (failed []admin.FailedComponent) {
-	for _, task := range s.supervisors {
-		if message := task.failure.Load(); message != nil {
-			failed = append(failed, admin.FailedComponent{Name: task.component, Error: *message})
+	for _, taskSupervisor := range s.supervisors {
+		if message := taskSupervisor.failure.Load(); message != nil {
+			failed = append(failed, admin.FailedComponent{Name: taskSupervisor.component, Error: *message})
 		}
 	}
 	return failed
@@ -83,7 +83,7 @@ func (s *Set) Status(status *admin.Status) {
 	}
 }
 
-// Layers returns the layers with which components add Kubernetes objects to the daemon's input, in the order in which they are applied.
+// Layers returns the components' layers, in the order in which they are applied. A layer adds Kubernetes objects to every snapshot.
 func (s *Set) Layers() (all []layers.Layer) {
 	for _, c := range s.components {
 		if c.Layer != nil {
@@ -159,8 +159,8 @@ func (s *Set) Operations() (all []api.Operation) {
 	return all
 }
 
-// Routes returns all handlers for the admin socket. They include the handlers for requests from other hosts (topics), because the
-// process that talks to other hosts forwards those requests to this socket.
+// Routes returns all handlers for the admin socket, by their http.ServeMux pattern. They include the components' Topics, which handle
+// requests from other hosts. The process that talks to other hosts forwards such a request to this socket.
 func (s *Set) Routes() map[string]http.Handler {
 	routes := map[string]http.Handler{}
 	for _, c := range s.components {

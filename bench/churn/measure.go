@@ -68,11 +68,11 @@ type testbed struct {
 	nginx             *nginx
 	random            *rand.Rand
 	staleDetector     *staleDetector
-	mainEndpointCount int    // current number of endpoints of the main Service
-	swapped           []bool // for each background Service, whether it uses its second set of endpoints
-	changes           int
-	unwatchedWrites   int // number of writes during busy phases
-	maxLag            time.Duration
+	mainEndpointCount int           // current number of endpoints of the main Service
+	swapped           []bool        // for each background Service, whether it uses its second set of endpoints
+	changes           int           // number of endpoint changes written to the API server
+	unwatchedWrites   int           // number of writes during busy phases
+	maxLag            time.Duration // the longest time by which a change was behind schedule
 }
 
 // measure runs the benchmark. In each round, it sends requests at a constant rate, first to headgate and then to the plain nginx.
@@ -127,7 +127,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		if err := c.CreateService(ctx, serviceName(i), bed.endpointsOf(i)...); err != nil {
 			return err
 		}
-		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/"))
+		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/")) // routes the host s0.test to the Service s0, and so on
 	})
 	if err != nil {
 		return nil, fmt.Errorf("fill the cluster: %w", err)
@@ -138,7 +138,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err := c.CreateIngress(ctx, cluster.Ingress(mainService, mainService, "/")); err != nil {
 		return nil, err
 	}
-	// The busy phases write to this ConfigMap, which headgate does not watch.
+	// Create the ConfigMap that the busy phases write to. headgate does not watch it.
 	if err := c.CreateUnwatched(ctx); err != nil {
 		return nil, err
 	}
@@ -149,6 +149,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		}
 		return nil
 	}
+	// Start returns when the gateway's status passes hasAllRoutes.
 	bed.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
 	}, hasAllRoutes)
@@ -248,6 +249,7 @@ func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, r
 	return err
 }
 
+// runQuietAndChurnPhases measures one proxy first without changes, and then while churn makes changes.
 func (t *testbed) runQuietAndChurnPhases(
 	ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error,
 ) error {
@@ -324,6 +326,7 @@ func (t *testbed) resizeMainService(ctx context.Context) error {
 	return t.awaitEndpoints(ctx, endpoints)
 }
 
+// writeUnwatched is the busy phase's substitute for an endpoint change: a write that headgate ignores.
 func (t *testbed) writeUnwatched(ctx context.Context, _ change) error {
 	t.unwatchedWrites++
 	return t.cluster.WriteUnwatched(ctx, t.unwatchedWrites)

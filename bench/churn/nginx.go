@@ -17,13 +17,15 @@ import (
 // nginx is the baseline that headgate is compared with: a plain nginx with a server block and an upstream block for each Service.
 // It has to reload to apply endpoint changes.
 type nginx struct {
-	testbed           *testbed
+	testbed           *testbed // the state of the whole benchmark, shared with headgate's phases
 	configFile        string
 	process           *stage.Process
 	mainEndpointCount int    // current number of endpoints of the main Service, which grows and shrinks
 	swapped           []bool // for each other Service, whether it uses its second set of endpoints
 }
 
+// nginxHead is the start of nginx.conf, up to the blocks of the Services. Its format arguments are the number of workers and the listen
+// address.
 const nginxHead = `daemon off;
 user root;
 worker_processes %d;
@@ -72,8 +74,8 @@ func (n *nginx) writeConfig() error {
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
 	n.writeService(&b, mainService, mainEndpoints(n.mainEndpointCount))
 	for i := range n.swapped {
-		// endpointsOf chooses the set of endpoints by testbed.swapped, which tracks the changes made for headgate. Put nginx's own
-		// value there for the duration of the call.
+		// endpointsOf reads testbed.swapped[i] to choose the Service's set of endpoints. That flag tracks the changes made for headgate, so
+		// overwrite it with nginx's own flag for the duration of the call.
 		saved := n.testbed.swapped[i]
 		n.testbed.swapped[i] = n.swapped[i]
 		n.writeService(&b, serviceName(i), n.testbed.endpointsOf(i))

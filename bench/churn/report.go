@@ -35,6 +35,7 @@ type nginxResult struct {
 	P999Ratio float64 `json:"p999_ratio"`
 }
 
+// churnRatio divides a proxy's latency quantile during churn by the same quantile in the quiet phase.
 func churnRatio(stats *proxyStats, quantile float64) float64 {
 	return latencyRatio(&stats.quiet, &stats.churn, quantile)
 }
@@ -74,8 +75,8 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		name string
 		*proxyStats
 	}{{"headgate", &results.headgate}, {"nginx reloaded", &results.nginx}} {
-		table.Row(append(latencyRow(proxy.name, "quiet", &proxy.quiet), "–", "–")...)
-		if proxy.busy.Requests > 0 {
+		table.Row(append(latencyRow(proxy.name, "quiet", &proxy.quiet), "–", "–")...) // The quiet phase is the baseline, and has no ratios.
+		if proxy.busy.Requests > 0 {                                                  // Only headgate has a busy phase.
 			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), ratioCells(&proxy.quiet, &proxy.busy)...)...)
 		}
 		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), ratioCells(&proxy.quiet, &proxy.churn)...)...)
@@ -119,6 +120,7 @@ func ratioCells(baseline, measured *load.Segment) []string {
 	}
 }
 
+// latencyRow returns the table cells from "proxy" to "max" for one phase.
 func latencyRow(name, phase string, s *load.Segment) []string {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.2f", figure.Milliseconds(d)) }
 	return []string{

@@ -35,7 +35,8 @@ func (d *staleDetector) markActive(endpoints []string) {
 	}
 }
 
-// markOthersRemoved records that the proxy has confirmed that only these endpoints remain.
+// markOthersRemoved records that the proxy has confirmed a resize. endpoints are those that remain, and all others count as removed from
+// this moment.
 func (d *staleDetector) markOthersRemoved(endpoints []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

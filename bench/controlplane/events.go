@@ -53,6 +53,7 @@ func runEvents(t testing.TB, opts options) []*pair {
 		l.killActiveLoadBalancers()
 		l.killServer(cluster.Servers[round%opts.servers])
 	}
+	// Finally, cut the power of all machines, and measure the recovery.
 	cluster.PowerOff()
 	l.forEachLoadBalancer((*kubelab.Machine).PowerOff)
 	for p, took := range l.powerOn() {
@@ -75,6 +76,7 @@ func (l lab) powerOn() map[*pair]time.Duration {
 	l.forEachLoadBalancer((*kubelab.Machine).PowerOn)
 	l.cluster.PowerOn()
 	took := map[*pair]time.Duration{}
+	// Within repeats the function until it returns nil.
 	product.Within(l.t, kubelab.StartTimeout, func() (failures error) {
 		for _, p := range l.pairs {
 			if took[p] != 0 {
@@ -122,7 +124,7 @@ func (l lab) sendRequestsDuring(event func()) (results []kubelab.RequestSummary)
 func (l lab) killActiveLoadBalancers() {
 	for _, p := range l.pairs {
 		owner := p.owner(l.t)
-		if l.cluster.WatchSurvives(l.t, p.vip, owner.PowerOff) {
+		if l.cluster.WatchSurvives(l.t, p.vip, owner.PowerOff) { // opens a watch through the VIP, and then calls PowerOff
 			p.result.WatchesSurvived++
 		}
 		owner.PowerOn()

@@ -20,7 +20,7 @@ type pair struct {
 	result    result // the benchmark's measurements for this pair
 }
 
-// owner returns the host that has the VIP, according to the client's ARP cache.
+// owner returns the host that has the VIP, according to the ARP cache of the benchmark's own machine, which acts as the client.
 func (p *pair) owner(t testing.TB) *kubelab.Machine {
 	neighbour := kubelab.Shell(t, "ip neighbour show "+p.vip)
 	for _, host := range p.hosts {
@@ -38,6 +38,7 @@ func (p *pair) addHost(t testing.TB, lastOctet int, dir, script string, files ma
 	for name, text := range files {
 		product.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
+	// The callback runs at each boot.
 	host := kubelab.NewMachine(t, fmt.Sprint("edge", lastOctet), lastOctet, func(m *kubelab.Machine) {
 		// The shell is the first process of a new PID namespace, so that killing it also kills every program that the script has started.
 		const processName = "init"
@@ -68,7 +69,7 @@ func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *p
 	for _, server := range cluster.Servers {
 		nodes = append(nodes, server.Address)
 	}
-	key := gossip.NewSecret().Reveal()
+	key := gossip.NewSecret().Reveal() // the shared secret with which the two hosts authenticate each other
 	for _, lastOctet := range []int{11, 12} {
 		dir := product.PublicDir(t) // a temporary directory that nginx's workers can access too
 		script := fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary)

@@ -85,7 +85,8 @@ func backendRequests(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	// "Active connections: 1 server accepts handled requests 2 2 3 …"
+	// The page reads "Active connections: 1 server accepts handled requests 2 2 3 …". Counted from 0, word 9 is the number of requests, here
+	// 3.
 	const requestsIndex = 9
 	words := strings.Fields(status)
 	if len(words) <= requestsIndex {

@@ -32,6 +32,7 @@ func newClient(target side, version protocol, sessions tls.ClientSessionCache) c
 	protocols := &http.Protocols{}
 	protocols.SetHTTP1(version == http1)
 	protocols.SetHTTP2(version == http2)
+	// If the proxy asks for a client certificate, present the site's own certificate.
 	clientCertificate := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		pair, err := tls.X509KeyPair(target.site.tls.certificate, target.site.tls.key)
 		if err != nil {
@@ -44,7 +45,7 @@ func newClient(target side, version protocol, sessions tls.ClientSessionCache) c
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // the value that browsers use
 		TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: true, ServerName: target.site.host(0), GetClientCertificate: clientCertificate, ClientSessionCache: sessions,
-			// Fix the key exchange. A proxy with a newer OpenSSL would otherwise choose a post-quantum one, which costs more CPU.
+			// Always use the same key exchange. A proxy with a newer OpenSSL would otherwise choose a post-quantum one, which costs more CPU.
 			CurvePreferences: []tls.CurveID{tls.X25519},
 		},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {

@@ -29,10 +29,10 @@ func (s side) vgdbPrefixFlag() string { return "--vgdb-prefix=" + filepath.Join(
 // One Lua garbage collection (GC) costs as much as hundreds of requests, so the result would depend on whether a GC happens to run.
 // Therefore the GC is stopped during the requests, and its average cost is added afterwards.
 //
-// r is one comparison of the benchmark. Its load is sent in steps, each of requestsPerStep requests.
+// r is one comparison of the benchmark. Its load is sent in steps, and each step has requestsPerStep requests.
 func countInstructions(ctx context.Context, r row, target side) (float64, error) {
 	c := instructionCounter{side: target}
-	if _, err := c.forceGC(ctx); err != nil {
+	if _, err := c.forceGC(ctx); err != nil { // This also stops the GC, so that it only runs when it is forced.
 		return 0, err
 	}
 	if err := c.sendCommand(ctx, "instrumentation", "on"); err != nil {
@@ -54,6 +54,8 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 	if err != nil {
 		return 0, err
 	}
+	// A collection has a variable cost, for freeing garbage, and a fixed cost. The requests pay all of the variable cost. They pay the fixed
+	// cost in proportion to the collections that their garbage would have triggered, such as 0.05 of one.
 	costOfFreeingGarbage := gcAfterLoad.instructions - emptyGC.instructions
 	shareOfFixedCost := gcAfterLoad.cycles * emptyGC.instructions
 	instructions += costOfFreeingGarbage + shareOfFixedCost
@@ -75,6 +77,7 @@ type instructionCounter struct {
 	dumps int // number of dumps so far; callgrind appends it to the file name
 }
 
+// sendCommand sends a monitor command, such as "dump", to the callgrind that runs the proxy's worker.
 func (c *instructionCounter) sendCommand(ctx context.Context, words ...string) error {
 	pids, err := c.processes.pids(ctx)
 	if err != nil {
@@ -132,7 +135,7 @@ func (c *instructionCounter) measureGC(ctx context.Context) (full gcCost, err er
 	return full, err
 }
 
-// forceGC sends a request to collectorServer, and returns gcCost.cycles.
+// forceGC runs a full collection by sending a request to collectorServer. It returns the value for gcCost.cycles.
 func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
 	if c.processes.gcAddress == "" {
 		return 0, nil
@@ -148,12 +151,13 @@ func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
 	return cycles, nil
 }
 
-// collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles.
-// The final brace closes the http block.
+// collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles. The text ends with an
+// extra brace, which closes the http block of nginx.conf.
 //
-// Lua starts a cycle after allocating live * (pause/100 - 1). For example, with 10 MB of live data and a pause of 200, 1 MB of garbage
-// accounts for 0.1 cycles. One forced collection consists of two cycles, because objects with finalizers need two, so the handler
-// halves that number. The pause can only be read by setting it, so the handler sets it and restores it at once.
+// Lua starts a GC cycle after allocating live * (pause/100 - 1). For example, with 10 MB of live data and a pause of 200, 1 MB of garbage
+// accounts for 0.1 cycles. The handler runs two cycles, because objects with finalizers are only freed by the second. gcCost counts such a
+// pair as one collection, so the handler halves the 0.1. The pause can only be read by setting it, so the handler sets it and restores it
+// at once.
 const collectorServer = `    server {
         listen %s;
         access_log off;
@@ -177,7 +181,7 @@ const collectorServer = `    server {
 func patchConfForCounting(conf, collectorAddress string) (string, error) {
 	const initBlock = "init_by_lua_block {"
 	head, rest, found := strings.Cut(conf, initBlock)
-	rest, closed := strings.CutSuffix(rest, "}\n")
+	rest, closed := strings.CutSuffix(rest, "}\n") // Reopen the http block. collectorServer closes it again.
 	if !found || !closed {
 		return "", errors.New("headgate's nginx.conf does not end with an http block that has init_by_lua_block")
 	}

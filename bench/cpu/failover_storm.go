@@ -51,7 +51,7 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 		},
 		candidate: func(ctx context.Context, target side) (worker, error) {
 			// Start headgate with only the wildcard certificate. Like a real standby, it gets the others while it runs; see pushCertificates.
-			// target is a copy, so pushCertificates still finds them in the original.
+			// target is a copy, so the original site keeps the certificates for pushCertificates.
 			target.site.certificatesPerHost = nil
 			return startHeadgate(ctx, target)
 		},
@@ -71,7 +71,8 @@ func stormRound(ctx context.Context, results *scenarioResults, haproxy, headgate
 	if err != nil {
 		return err
 	}
-	// measureCost offers a duration for the load. A storm ignores it, and ends when all clients are done.
+	// measureCost applies a load pattern and returns the CPU time per request. It passes a duration, which a storm ignores: the storm ends
+	// when all clients are done.
 	storm := loadPattern{runFor: func(ctx context.Context, target side, _ time.Duration) (loadResult, error) {
 		return runStorm(ctx, target, results)
 	}}

@@ -39,13 +39,15 @@ type feature struct {
 func (f feature) hasDirectives() bool { return f.nginx != directives{} }
 
 const (
-	// The user "bench" with the password "password".
-	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
+	// passwordFile has the user "bench" with the password "password".
+	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
+	// secondService is the URL of the Service that receives authentication requests and mirrored requests.
 	secondService = "http://s1.default.svc"
 	// modSecurityModule is the path at which Debian installs the module.
 	modSecurityModule = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so"
 )
 
+// corsDirectives is the nginx equivalent of the annotation enable-cors. A map in the http block sets $allowed_origin.
 const corsDirectives = `if ($request_method = OPTIONS) { return 204; }
         add_header Vary Origin always;
         add_header Access-Control-Allow-Origin $allowed_origin always;
@@ -55,8 +57,8 @@ const corsDirectives = `if ($request_method = OPTIONS) { return 204; }
 	`If-Modified-Since,Cache-Control,Content-Type,Range,Authorization" always;
         add_header Access-Control-Max-Age 1728000 always;`
 
-// authLocation is the nginx equivalent of the annotation auth-url. %s takes extra directives.
-// nginx can reuse the connections to the auth server, because its responses have no body.
+// authLocation is the nginx equivalent of the annotation auth-url. %s takes extra directives. nginx can reuse the connections to the auth
+// server, because that server's responses have no body. $kept_request_id is the client's X-Request-ID, or a new ID if there is none.
 const authLocation = `location = /ask {
         internal;
         proxy_pass_request_body off;
@@ -161,7 +163,8 @@ func siteWith(f *feature) site {
 	return siteWithHeaders(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=") // bench:password
 }
 
-// directiveRows returns the table rows that compare each headgate feature with the equivalent nginx directives.
+// directiveRows returns the table rows that compare each headgate feature with the equivalent nginx directives. In a row, base starts the
+// baseline proxy, and candidate starts the proxy under test.
 func directiveRows() (rows []row) {
 	for _, f := range features() {
 		if f.hasDirectives() {
@@ -174,8 +177,9 @@ func directiveRows() (rows []row) {
 	return rows
 }
 
-// featureRows returns the table rows for the flag -features, which compare headgate with and without each feature.
-// An annotation cannot be ignored silently, because the benchmark fails if headgate reports a problem.
+// featureRows returns the table rows for the flag -features, which compare headgate with and without each feature. id is the certificate
+// for the features that need TLS. A feature cannot seem cheap because headgate has rejected its annotation: the benchmark fails if headgate
+// reports a problem.
 func featureRows(id *tlsIdentity) (rows []row) {
 	for _, f := range features() {
 		// Both proxies of a row get the same site, which has no feature. The candidate adds the feature to its own copy when it starts.

@@ -44,7 +44,7 @@ frontend in
 // haproxyTLSTuning lets the client choose the cipher, which results in AES-128.
 const haproxyTLSTuning = "    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers\n"
 
-// haproxyTuning holds the tuning for the web site workload. It also batches the access log through a ring buffer.
+// haproxyTuning holds the tuning for the web site workload. It also declares a ring buffer, which sends the access log in batches.
 // The buffer size stays at the default of 16 KiB, because 32, 64 and 256 KiB all used more CPU with this workload.
 const haproxyTuning = haproxyTLSTuning + `ring access
     format raw
@@ -52,7 +52,8 @@ const haproxyTuning = haproxyTLSTuning + `ring access
     size 1048576
     server receiver ` + logReceiver + "\n"
 
-// logReceiver is a TCP address, because newer releases of HAProxy refuse a Unix socket for a ring.
+// logReceiver is the address at which receiveLog accepts HAProxy's access log. It uses TCP, because newer releases of HAProxy refuse a Unix
+// socket for a ring.
 const logReceiver = "127.0.0.1:5140"
 
 // haproxyLog logs the same fields as headgate's default access log format.
@@ -106,8 +107,8 @@ func downloadHAProxy3(ctx context.Context, opts options) error {
 // target is one of the two compared proxies, and target.site is the workload. Its fields hosts, upstreams and endpoints are counts.
 // Host i is named h<i>.test, upstream u becomes the backend s<u>, and its endpoints become the servers p0, p1, and so on.
 func startHAProxyWith(ctx context.Context, target side, settings string, command ...string) (worker, error) {
-	var b strings.Builder
-	files := stringMap{} // file contents by path
+	var b strings.Builder // the listeners, routes and backends
+	files := stringMap{}  // file contents by path
 	if id := target.site.tls; id != nil {
 		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
 		// If the site has one certificate chain per host, these replace the shared certificate above.
@@ -147,8 +148,9 @@ func startHAProxyWith(ctx context.Context, target side, settings string, command
 	return w, err
 }
 
-// haproxyRouting returns the rules that choose a backend. If there are many hosts without paths, it adds a map file with lines such as
-// "h7.test s3" instead, which is faster than many rules. The hosts take the upstreams in turn.
+// haproxyRouting returns the rules that choose a backend. If there are several hosts and none has extra routes, it returns a single map
+// lookup instead, which is faster than many rules. It then adds the map to files, with lines such as "h7.test s3". Host i uses the upstream
+// i % s.upstreams.
 func haproxyRouting(s site, files stringMap) string {
 	var b strings.Builder
 	if s.hosts > 1 && len(s.routes) == 0 {

@@ -46,6 +46,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 		config.ExtraYAML = append(config.ExtraYAML, fmt.Sprintf("accessLog: {path: %q}", w.accessLog))
 	}
 	if target.site.hasFeatures() {
+		// The annotation custom-headers may only set the response headers that are listed here.
 		config.ExtraYAML = append(config.ExtraYAML, "allowedResponseHeaders: [X-Frame-Options, Referrer-Policy]")
 	}
 	// site.feature is the optional feature whose cost is measured. It may bring its own settings and a Lua plugin.
@@ -76,12 +77,13 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	if err != nil {
 		return worker{}, err
 	}
+	// Make sure that the setting for request metrics has reached nginx.conf. Otherwise the benchmark would measure the wrong thing.
 	metricsOn := strings.Contains(conf, "metrics = true")
 	wantMetrics := config.RequestMetrics != edge.Off
 	if metricsOn != wantMetrics {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", metricsOn)
 	}
-	w.pids = func(ctx context.Context) ([]int, error) { return target.workersAmong(gateway.Workers(ctx)) }
+	w.pids = func(ctx context.Context) ([]int, error) { return target.workersAmong(gateway.Workers(ctx)) } // without nginx's cache processes
 	if target.underCallgrind {
 		return restartUnderCallgrind(ctx, target, gateway, w)
 	}
@@ -128,7 +130,7 @@ func restartUnderCallgrind(ctx context.Context, target side, gateway *edge.Gatew
 	if err := gateway.Stop(ctx); err != nil {
 		return w, err
 	}
-	dir := filepath.Dir(w.accessLog)
+	dir := filepath.Dir(w.accessLog) // the side's folder
 	file := filepath.Join(dir, "counted.conf")
 	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
 		return w, fmt.Errorf("write nginx.conf: %w", err)

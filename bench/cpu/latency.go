@@ -13,7 +13,7 @@ import (
 const fixedRate = 1500
 
 // latencyComparison holds the latencies of the baseline proxy and of the proxy under test. They are measured from the time at which a
-// request was scheduled, so a late start counts too. A Segment holds the results of a load generator.
+// request was scheduled, so a request that is sent late counts as slower. A Segment holds the results of a load generator.
 type latencyComparison struct{ base, candidate *headload.Segment }
 
 // measureLatency sends requests to both proxies simultaneously, each at fixedRate. A side is a running proxy: sides[0] is the

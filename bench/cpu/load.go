@@ -33,8 +33,8 @@ type loadResult struct {
 	p50, p99 time.Duration
 }
 
-// keepAliveLoad sends requests over HTTP/1.1 keep-alive connections. nginx closes a connection after 1,000 requests.
-// The step counts are multiples of that, so that every run includes the same number of reconnects.
+// keepAliveLoad sends requests over HTTP/1.1 keep-alive connections. Timed runs use the load generator wrk. nginx closes a connection after
+// 1,000 requests. The step counts are multiples of that, so that every run includes the same number of reconnects.
 func keepAliveLoad() loadPattern {
 	return loadPattern{connect: cycleThroughRequests(http1), requestsPerStep: 1, warmUpSteps: 3000, countedSteps: 2000, runFor: runWrk}
 }
@@ -99,7 +99,7 @@ func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 		for c := range clients {
 			step, done := l.connect(target)
 			defer done()
-			for i := c * stepsPerClient; i < (c+1)*stepsPerClient; i++ {
+			for i := c * stepsPerClient; i < (c+1)*stepsPerClient; i++ { // i numbers the goroutines of all clients consecutively.
 				g.Go(func() error {
 					for start := time.Now(); start.Before(end); start = time.Now() {
 						if err := step(groupCtx); err != nil {

@@ -2,7 +2,8 @@ package main
 
 import "strings"
 
-// shortValue returns a template for a short string that is unique per request. The client replaces serial with the request's number.
+// shortValue returns a template for a short string that is unique per request. The client replaces serialPlaceholder with the request's
+// number.
 func shortValue() string { return "/files/" + serialPlaceholder }
 
 // longValue is like shortValue, but gives 200 bytes. LuaJIT hashes only a few bytes of a long string. The number is placed outside of
@@ -12,8 +13,9 @@ func longValue() string {
 	return padding + serialPlaceholder + padding[:34] // 150 + 16 + 34 bytes
 }
 
-// longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie.
-// Each case runs with short and with long values. The long variant's CPU ratio may be at most 0.05 above that of its short "twin".
+// longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie. Each case
+// gives two rows, one with short values and one with long values. The CPU ratio of the long row may be at most 0.05 above that of the short
+// row.
 func longStringRows() (rows []row) {
 	for _, c := range []struct {
 		key, title string
@@ -40,7 +42,7 @@ func longStringRows() (rows []row) {
 		}},
 		{"affinity", "cookies that affinity reads", func(value string) site {
 			s := siteWithHeaders(cookieAffinity(value), "Cookie: route="+value)
-			s.endpoints = 2
+			s.endpoints = 2 // so that affinity has a choice to make
 			return s
 		}},
 	} {
@@ -52,7 +54,7 @@ func longStringRows() (rows []row) {
 		long.key = "long_" + c.key
 		long.title = "long " + c.title
 		long.site = c.site(longValue())
-		long.referenceRow = short.key
+		long.referenceRow = short.key // makes the budget relative to the short row's result
 		long.budget = 0.05
 		rows = append(rows, short, long)
 	}
@@ -65,6 +67,7 @@ func siteWithRequests(f *feature, routes []route, requests ...request) site {
 	return site{hosts: 1, upstreams: 2, endpoints: 1, feature: f, routes: routes, requests: requests}
 }
 
+// siteWithHeaders is like siteWithRequests, with a single request for / that has the given headers.
 func siteWithHeaders(f *feature, headers ...string) site {
 	return siteWithRequests(f, nil, request{path: "/", headers: headers})
 }
@@ -84,7 +87,7 @@ func cookieAffinity(cookie string) *feature {
 		annotations: stringMap{"affinity": "cookie", "session-cookie-name": "route"},
 		nginx:       directives{upstream: "hash $cookie_route consistent;"},
 	}
-	if cookie == longValue() {
+	if cookie == longValue() { // $kept_request_id is unique for each request, and serves as the new cookie.
 		f.nginx = directives{
 			upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`,
 		}

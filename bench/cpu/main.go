@@ -57,6 +57,7 @@ func main() {
 		Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx,
 	}
 	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.4", Usage: "the `binary` of release 0.4", Path: &opts.release}
+	// ReserveLastCore keeps the last CPU core free for the measured proxies.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-cpu", CorePolicy: stage.ReserveLastCore, Binaries: []stage.Binary{stage.Headgate(&opts.binary), nginx, release},
 		Flags: func(flags *flag.FlagSet) {

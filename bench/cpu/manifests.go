@@ -5,6 +5,7 @@ import (
 	"fmt"
 )
 
+// object is a JSON object.
 type object = map[string]any
 
 func objectMeta(name string) object { return object{"name": name, "namespace": "default"} }
@@ -52,7 +53,7 @@ func (s site) manifests() ([]byte, error) {
 			},
 		)
 	}
-	items = append(items, s.feature.policyObjects()...)
+	items = append(items, s.feature.policyObjects()...) // adds nothing if s.feature is nil or has no policy
 	if s.tls != nil {
 		items = append(items, object{
 			"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta("tls"), "type": "kubernetes.io/tls",
@@ -112,6 +113,7 @@ func (s site) ingresses(host int, f *feature) []object {
 	return []object{s.ingress(name, host, s.routesOf(host), f.annotations)}
 }
 
+// ingress returns one Ingress for the host with the given index. The annotations are given without the prefix of ingress-nginx.
 func (s site) ingress(name string, host int, routes []route, annotations stringMap) object {
 	var paths []object
 	for _, r := range routes {

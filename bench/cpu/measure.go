@@ -17,7 +17,7 @@ const firstPort = 8000
 type rowResult struct {
 	row
 	samples []sample           // CPU times from loading both sides simultaneously
-	counts  [][2]float64       // instructions per request of base and candidate, for each start
+	counts  [][2]float64       // instructions per request of base and candidate; one entry for each start of the proxies
 	latency *latencyComparison // may be nil
 	// dropped is the fraction of subrequests that the candidate skipped. For example, a mirror may drop requests when it falls behind.
 	dropped float64
@@ -64,7 +64,7 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 		warmUpSteps /= 3 // A timed run has so many requests that late JIT compilation does not matter.
 	}
 	for _, target := range sides {
-		// Add a request for each further hostname, because headgate decodes a hostname's routes on first use.
+		// warmUpSteps assumes one hostname. Add one step for each further hostname, because headgate decodes a hostname's routes on first use.
 		if err := r.load.runSteps(ctx, target, warmUpSteps+target.site.hosts-1); err != nil {
 			return fmt.Errorf("warm up the %s: %w", target.name, err)
 		}
@@ -83,15 +83,16 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 	if err := r.readMemory(ctx, sides); err != nil {
 		return err
 	}
-	if r.key == latencyRow && r.latency == nil && opts.latencyDuration > 0 {
+	if r.key == latencyRow && r.latency == nil && opts.latencyDuration > 0 { // Latency is measured for one row, after its first start.
 		r.latency, err = measureLatency(ctx, sides, opts.latencyDuration)
 	}
 	return err
 }
 
+// readMemory stores the memory use of each side in r.memory.
 func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
-		pids, err := target.processes.processes(ctx)
+		pids, err := target.processes.processes(ctx) // the proxy's workers, plus its master and daemon if it has them
 		if err != nil {
 			return err
 		}
@@ -113,8 +114,9 @@ func (r *rowResult) addInstructionCounts(ctx context.Context, sides [2]side) (er
 	return nil
 }
 
+// addCPUSamples takes sampleCount samples of CPU time. If the row's feature makes subrequests, it also updates r.dropped.
 func (r *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCount int) error {
-	before, err := backendRequests(ctx)
+	receivedBefore, err := backendRequests(ctx) // how many requests the backend has received so far
 	if err != nil {
 		return err
 	}
@@ -131,11 +133,11 @@ func (r *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCoun
 	if f := r.site.feature; f == nil || !f.makesSubrequest {
 		return nil
 	}
-	// The backend should have received two requests for each client request. The base, a static nginx, never drops a subrequest,
-	// so any missing requests were dropped by the candidate.
-	after, err := backendRequests(ctx)
+	// The backend should have received two requests for each client request: the request itself and its subrequest. The base, a static nginx,
+	// never drops a subrequest, so any missing requests were dropped by the candidate.
+	receivedAfter, err := backendRequests(ctx)
 	expected := 2 * (baseRequests + candidateRequests)
-	missing := expected - (after - before)
+	missing := expected - (receivedAfter - receivedBefore)
 	r.dropped = max(r.dropped, float64(missing)/float64(candidateRequests))
 	return err
 }
@@ -155,7 +157,7 @@ func (r row) startSides(ctx context.Context, s *stage.Stage, opts options) (side
 		}
 	}
 	if opts.features {
-		return sides, nil // Only one side has the feature, so their work differs on purpose.
+		return sides, nil // The flag -features compares headgate with and without a feature, so the work of the sides differs on purpose.
 	}
 	return sides, checkSameWork(ctx, r, sides)
 }

@@ -10,26 +10,26 @@ import (
 // twelve sections (/section0, /section1, …), each with different annotations. The base serves the same requests without annotations.
 // The budget allows the candidate 15% more CPU time per request.
 func mixedRow(id *tlsIdentity) row {
-	kinds := sectionFeatures()
+	sections := sectionFeatures()
 	mixed := webSite(id)
 	for i, r := range mixed.requests {
-		mixed.requests[i].path = sectionPath(i%len(kinds)) + r.path
-		// Add the headers Origin and Authorization, which CORS and authentication need. siteWith(nil) is the workload for single
-		// features, whose requests have them.
+		mixed.requests[i].path = sectionPath(i%len(sections)) + r.path // Spread the requests over the sections.
+		// Add the headers Origin and Authorization, which CORS and authentication need. Copy them from siteWith(nil), the workload that measures
+		// single features.
 		mixed.requests[i].headers = slices.Concat(r.headers, siteWith(nil).requests[0].headers)
 	}
 	return row{
 		key: "site_mixed", title: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.15,
 		candidate: func(ctx context.Context, target side) (worker, error) {
-			target.site.featuresOnFirstHost = kinds
+			target.site.featuresOnFirstHost = sections
 			return startHeadgate(ctx, target)
 		},
 		// The check that both proxies do the same work must ignore these differences.
 		ignoredHeaders: []string{
 			"authorization", "set-cookie", "vary", "x-frame-options", "referrer-policy", "access-control-allow-origin",
 			"access-control-allow-credentials", "access-control-allow-methods", "access-control-allow-headers", "access-control-max-age",
-			// These two are not headers, but record which upstream has responded. The canary chooses that at random.
+			// The same check also has a line for each upstream that has responded. Ignore those too, because the canary chooses at random.
 			"upstream 0", "upstream 1",
 		},
 	}

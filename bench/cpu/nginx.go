@@ -83,6 +83,7 @@ const nginxTuning = `    keepalive_requests 100000;
     request_pool_size 16k;
 `
 
+// staticTLS holds the directives that are added for a site with TLS.
 const staticTLS = `    ssl_protocols TLSv1.2 TLSv1.3;
     ssl_ecdh_curve auto;
     ssl_session_cache shared:tls:10m;
@@ -131,8 +132,8 @@ func startStaticNginxWith(ctx context.Context, target side, settings string) (wo
 	if target.site.accessLog {
 		log = staticLog
 	}
-	// OpenResty loads its Lua libraries even if nothing uses them. They are in <prefix>/lualib, and its binary is
-	// <prefix>/nginx/sbin/nginx.
+	// OpenResty loads its Lua libraries even if nothing uses them, so it must be able to find them. They are in <prefix>/lualib, and the
+	// binary target.opts.nginx is <prefix>/nginx/sbin/nginx.
 	if libraries := filepath.Join(target.opts.nginx, "../../../lualib"); exists(libraries) {
 		settings += fmt.Sprintf("    lua_package_path \"%s/?.lua;;\";\n", libraries)
 	}

@@ -15,7 +15,7 @@ func policyFeatures() []feature {
 	publicKey, token := signedToken()
 	return []feature{
 		{
-			key: "jwt", title: "a remembered JWT",
+			key: "jwt", title: "a remembered JWT", // headgate caches the token after its first verification
 			policy:  `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
 			objects: []object{opaqueSecret("issuer", stringMap{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token},
 			budget: 1.15,
@@ -26,8 +26,8 @@ func policyFeatures() []feature {
 			budget: 1.15,
 		},
 		sessionFeature(),
-		// The benchmark sends a request with the header Echo to see what reaches the backend. That header is part of the cache key, so that
-		// this request misses the cache.
+		// Before measuring, the benchmark sends a request with the header Echo, to see what reaches the backend. Echo is part of the cache key
+		// here, so that this request misses the cache.
 		{
 			key: "cache_hit", title: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
 			changedHeaders: []string{"X-Cache-Status", "Age"}, budget: 0.80,
@@ -38,7 +38,7 @@ func policyFeatures() []feature {
 			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
 		},
 		{
-			key: "plugin_loop", title: "a plugin with a loop, under its budget",
+			key: "plugin_loop", title: "a plugin with a loop, under its budget", // headgate enforces a CPU budget on plugins with loops
 			policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
 			plugin: `return { access = function(r, config)
 				local asked = r:header("X-Tenant")
@@ -53,7 +53,8 @@ func policyFeatures() []feature {
 }
 
 // networksFeature looks up the client IP in a set of banned networks, as the example plugin for CrowdSec does.
-// The first request fills the set, because background tasks are disabled while the benchmark counts CPU instructions.
+// The first request fills the set. A background task could not do that, because timers are disabled while the benchmark counts CPU
+// instructions.
 // The arguments of set_network are the set's name, the network, the value to store, and its lifetime in seconds.
 func networksFeature() feature {
 	return feature{

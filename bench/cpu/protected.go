@@ -8,14 +8,14 @@ import (
 
 // protectedRow returns the comparison for a typical internal application: a web site with a login, a rate limit and two extra response
 // headers. Plain nginx and HAProxy have no such login, so the baseline is headgate with the same site and no protection.
-// The budget allows the protection to add 25% to the CPU time per request.
+// The row's budget, which is its target, allows the protection to add 25% to the CPU time per request. id is the site's TLS certificate.
 func protectedRow(id *tlsIdentity) row {
 	protection := sessionFeature() // an OpenID Connect login
 	// The rate limit is too high to reject anything. The ConfigMap "headers" adds X-Frame-Options and Referrer-Policy.
 	protection.annotations = stringMap{"limit-rps": "1000000", "custom-headers": "headers"}
 
 	loggedIn := webSite(id)
-	cookie := sessionCookie("https")
+	cookie := sessionCookie("https") // With this cookie, every request belongs to a user who has already logged in.
 	for i, r := range loggedIn.requests {
 		loggedIn.requests[i].headers = withCookie(r.headers, cookie)
 	}
@@ -28,7 +28,8 @@ func protectedRow(id *tlsIdentity) row {
 			target.site.feature = &protection
 			return startHeadgate(ctx, target)
 		},
-		// These headers are expected to differ from the baseline. The login removes its session cookie from the request.
+		// The benchmark checks that both proxies send the same headers, except for these. The candidate adds the two response headers, and its
+		// login removes the session cookie from the request.
 		ignoredHeaders: []string{"cookie", "x-frame-options", "referrer-policy"},
 	}
 }

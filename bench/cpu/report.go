@@ -45,7 +45,7 @@ type instructionCounts struct {
 // report prints up to three tables (CPU time, instructions, latency) and a JSON summary. Each row compares a candidate proxy with a
 // baseline. In the column titles, "its" refers to the candidate, and "budget" is the highest acceptable median.
 func report(ctx context.Context, out io.Writer, opts options, results []rowResult) error {
-	baseLabel := "base"
+	baseLabel := "base" // names the baseline in the column titles; the flags -features and -gateway have their own baselines
 	if opts.features {
 		baseLabel = "without"
 	} else if opts.gateway {
@@ -96,10 +96,11 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 	return errors.Join(err, figure.Result(out, jsonSummary(opts, results)))
 }
 
-// jsonSummary returns the report's last line. A row that did not run is null, or is omitted if it needs an optional program.
-// The rows of -features and -gateway are under "features", and all instruction counts are under "instructions".
+// jsonSummary returns the JSON object in the report's last line. It has one key for each row. A row that did not run is null, or is omitted
+// if it needs an optional program. The rows of -features and -gateway are nested under "features", and all instruction counts are nested
+// under "instructions".
 func jsonSummary(opts options, results []rowResult) object {
-	summary := object{"latency_1": nil}
+	summary := object{"latency_1": nil}    // latency_1 is the latency of the row with one host
 	for _, row := range defaultRows(nil) { // Only the keys are needed, so the rows get no TLS certificate.
 		if row.requiredProgram == "" {
 			summary[row.key] = nil
@@ -114,7 +115,8 @@ func jsonSummary(opts options, results []rowResult) object {
 			counts[measured.key] = measured.instructions()
 			summary["instructions"] = counts
 		}
-		if measured.hasUsualUnit(opts) { // Otherwise a count of instructions would appear under a key that stands for CPU time.
+		// If -instructions has made a CPU time row count instructions, skip the row here. Its key in the summary stands for CPU time.
+		if measured.hasUsualUnit(opts) {
 			if opts.features || opts.gateway {
 				features[measured.key] = measured.spread()
 				summary["features"] = features
@@ -122,7 +124,7 @@ func jsonSummary(opts options, results []rowResult) object {
 				summary[measured.key] = measured.spread()
 			}
 		}
-		if strings.HasPrefix(measured.key, "site_") && !opts.instructions {
+		if strings.HasPrefix(measured.key, "site_") && !opts.instructions { // The web site rows also report their memory use.
 			summary[measured.key+"_mib"] = object{"base": measured.memoryMiB(baseSide), "candidate": measured.memoryMiB(candidateSide)}
 		}
 		if measured.site.workers > 1 {
@@ -142,6 +144,7 @@ func jsonSummary(opts options, results []rowResult) object {
 	return summary
 }
 
+// heading returns the text above the tables: the command, the machine, the versions of the proxies, and notes on how to read the results.
 func heading(ctx context.Context, opts options) figure.Heading {
 	h := figure.Heading{
 		Command: stage.Command("bench-cpu"), Machine: stage.Machine(),
@@ -252,6 +255,7 @@ func (r rowResult) budgetCell(opts options, all []rowResult) string {
 	return text
 }
 
+// instructions returns the median instructions per request of each side, and their ratio.
 func (r rowResult) instructions() instructionCounts {
 	var medians [2]float64
 	for i := range medians {

@@ -14,9 +14,11 @@ type row struct {
 	// base starts the baseline proxy, and candidate starts the proxy under test.
 	base, candidate proxyStarter
 	load            loadPattern
-	// budget is the highest acceptable median of candidate/base. For example, 1.10 allows the candidate 10 % more. 0 means no target.
+	// budget is the row's target: the highest acceptable median of candidate/base. For example, 1.10 allows the candidate 10 % more. 0 means
+	// no target.
 	budget float64
-	// referenceRow is the key of another row. If it is set, the target is that row's median plus budget.
+	// referenceRow is the key of another row. If it is set, budget is added to that row's median: a budget of 0.05 and a median of 1.10 give
+	// the target 1.15.
 	referenceRow string
 	unit         unit
 	// startsFactor multiplies the number of proxy starts from the flag -starts. 0 counts as 1.
@@ -33,7 +35,9 @@ type row struct {
 type unit int
 
 const (
+	// ratioOfCPU, the default, is the candidate's CPU time per request divided by the base's.
 	ratioOfCPU unit = iota
+	// ratioOfInstructions is the same ratio for the instructions per request.
 	ratioOfInstructions
 	// extraInstructions is the candidate's instructions per request minus the base's. The target is 0.
 	extraInstructions
@@ -52,7 +56,7 @@ func defaultRows(id *tlsIdentity) []row {
 	oneHostTLS := siteWithOneUpstream(1)
 	oneHostTLS.tls = id
 	keepAlive := keepAliveLoad()
-	// The budgets of the web site rows.
+	// These are the budgets of the web site rows. They limit headgate's CPU time in relation to that of the other proxy.
 	const noTarget, atMostEqual, atMost40Percent = 0, 1.00, 0.4
 	rows := []row{
 		{
@@ -64,8 +68,8 @@ func defaultRows(id *tlsIdentity) []row {
 		webSiteRow(id, "site_nginx", "tuned nginx", startTunedNginx, noTarget),
 		webSiteRow(id, "site_traefik", "tuned Traefik", startTraefik, atMost40Percent).requireProgram("traefik"),
 		webSiteRow(id, "site_caddy", "tuned Caddy", startCaddy, noTarget).requireProgram("caddy"),
-		mixedRow(id),
-		protectedRow(id),
+		mixedRow(id),     // a web site whose sections use twelve different features
+		protectedRow(id), // a web site with a login and a rate limit
 		{
 			key: "metrics_1", title: "1 host", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
 			budget: 1.10, quick: true,
@@ -138,11 +142,13 @@ func webSiteRow(id *tlsIdentity, key, baselineName string, baseline proxyStarter
 	}
 }
 
+// requireProgram returns a copy of the row that only runs if the program is on the PATH.
 func (r row) requireProgram(program string) row {
 	r.requiredProgram = program
 	return r
 }
 
+// largeResponseRows compares headgate with HAProxy and with static nginx, for responses of 16 KiB and of 128 KiB.
 func largeResponseRows() (rows []row) {
 	for _, kib := range []int{16, 128} {
 		s := siteWithOneUpstream(1)
@@ -169,9 +175,9 @@ func (o options) selectedRows() ([]row, error) {
 	}
 	all := defaultRows(id)
 	switch {
-	case o.gateway:
+	case o.gateway: // The flag -gateway compares Gateway API routes with Ingresses.
 		all = gatewayRows()
-	case o.features:
+	case o.features: // The flag -features compares headgate with and without each feature.
 		all = featureRows(id)
 	}
 	all = slices.DeleteFunc(all, func(r row) bool {

@@ -42,7 +42,8 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	}
 	for _, target := range sides {
 		pattern := logLine
-		if r.requiredProgram != "" && target.processes.gateway == nil { // this side is Traefik or Caddy, and not headgate
+		// This side is Traefik or Caddy if the row needs an optional program, and this side is not headgate.
+		if r.requiredProgram != "" && target.processes.gateway == nil {
 			pattern = foreignLogLine
 		}
 		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {
@@ -107,6 +108,7 @@ func comparableLines(r row, lines []string) []string {
 }
 
 // keepEssentials keeps the upstream, the status and size of the response, HSTS, and the headers that every reverse proxy sends by default.
+// The lines for the upstream and the status have no colon, so only headers are ever removed.
 func keepEssentials(lines []string) []string {
 	kept := []string{"host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "answer Strict-Transport-Security"}
 	return slices.DeleteFunc(lines, func(line string) bool {

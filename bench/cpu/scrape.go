@@ -26,6 +26,8 @@ func scrapeCost(ctx context.Context, opts options, results *scenarioResults) err
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
 	}
 	return errors.Join(
+		// Compare once with the default metrics, and once with the additional metrics of ingress-nginx. For the key "cpu", addComparison records
+		// both CPU times, and their ratio as cpu_release.
 		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
 			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
 		}),
@@ -63,7 +65,7 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 			if err := errors.Join(theirErr, ourErr); err != nil {
 				return err
 			}
-			if round > 0 { // the first round warms up
+			if round > 0 { // Round 0 is not recorded. It warms up, and checks that both versions report the same series.
 				record(ourCPU, theirCPU)
 			} else if err := checkSameSeries(parseSeries(ourText), parseSeries(theirText)); err != nil {
 				return err
@@ -73,8 +75,9 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 	})
 }
 
+// timedScrape scrapes a headgate once. It returns the metrics, and the CPU time that the daemon and nginx have used meanwhile.
 func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Duration, err error) {
-	pids, err := target.processes.processes(ctx)
+	pids, err := target.processes.processes(ctx) // the daemon, nginx's master and its workers
 	if err != nil {
 		return nil, 0, err
 	}

@@ -24,7 +24,7 @@ type side struct {
 	underCallgrind bool
 	// sent counts the requests, to give each a unique serial number.
 	sent      *atomic.Int64
-	processes worker
+	processes worker // set once the proxy has been started
 }
 
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
@@ -78,7 +78,7 @@ func (s side) startProcess(ctx context.Context, argv ...string) (*stage.Process,
 	if s.underCallgrind {
 		priority, argv = stage.NormalPriority, append(s.callgrindCommand(), argv...)
 	}
-	var noDetachedPIDs func() []int
+	var noDetachedPIDs func() []int // nil, because the server has no detached children for the stage to kill later
 	p, err := s.stage.StartWithPriority(ctx, priority, s.name, noDetachedPIDs, argv...)
 	if err != nil {
 		return nil, err
@@ -105,6 +105,6 @@ func (s side) workersAmong(children []int, err error) ([]int, error) {
 	return workers, nil
 }
 
-// connections returns how many connections the clients keep open. An nginx worker only yields to another worker after accepting 16
-// connections, so 16 per worker are needed to load them all.
+// connections returns how many connections the clients keep open. One nginx worker accepts 16 connections in a row before it lets another
+// worker accept any. So it takes 16 connections for each worker to put load on all workers.
 func (s side) connections() int { return max(s.opts.connections, 16*s.site.workers) }

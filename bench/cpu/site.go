@@ -11,9 +11,9 @@ import (
 // site describes a benchmark workload: the routes that both compared proxies serve, and the requests that clients send.
 // The hostnames are h0.test, h1.test, and so on. The path / of host i leads to upstream i % upstreams.
 type site struct {
-	hosts     int
-	upstreams int
-	endpoints int     // per upstream
+	hosts     int     // the number of hostnames
+	upstreams int     // the number of upstreams
+	endpoints int     // the number of endpoints of each upstream
 	routes    []route // additional routes of every host, besides /
 	tls       *tlsIdentity
 	feature   *feature // the headgate feature whose CPU cost is measured, such as CORS; may be nil
@@ -35,7 +35,7 @@ type site struct {
 type route struct {
 	path     string
 	kind     pathType
-	upstream int
+	upstream int // the index of the route's upstream
 }
 
 // pathType is the pathType of an Ingress path.
@@ -73,8 +73,8 @@ func siteWithOneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
 
-// endpointIP returns the address of an upstream's i-th endpoint. The endpoints of all upstreams are numbered consecutively from
-// 10.244.0.2, and each /24 uses only the addresses .1 to .250.
+// endpointIP returns the address of an upstream's i-th endpoint. The endpoints of all upstreams are numbered consecutively from 10.244.0.2.
+// Each /24 uses only the addresses up to .250, so 10.244.0.250 is followed by 10.244.1.1.
 func (s site) endpointIP(upstream, i int) string {
 	n := upstream*s.endpoints + i + 1
 	return fmt.Sprintf("10.244.%d.%d", n/250, n%250+1)

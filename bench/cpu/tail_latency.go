@@ -40,7 +40,7 @@ func tailLatency(ctx context.Context, opts options, results *scenarioResults) er
 	return r.withProxies(ctx, opts, func(baseline, ours side) error {
 		rate, err := halfCapacity(ctx, baseline, ours)
 		results.add("rate", "requests a second", float64(rate))
-		for round := 0; round < opts.pairs && err == nil; round++ {
+		for round := 0; round < opts.pairs && err == nil; round++ { // The flag -pairs gives the number of rounds.
 			err = tailRound(ctx, results, baseline, ours, rate)
 		}
 		return err
@@ -76,6 +76,8 @@ func tailRound(ctx context.Context, results *scenarioResults, baseline, ours sid
 	after, afterErr := ours.processes.gateway.Status(ctx)
 
 	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
+	// addComparison takes a metric's key and title, the baseline's name, and both durations. It also records their ratio, under a key such as
+	// p999_haproxy.
 	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(baselineLatencies, 0.5))
 	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(baselineLatencies, 0.99))
 	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(baselineLatencies, 0.999))
@@ -87,7 +89,9 @@ func changeEndpoints(ctx context.Context, target side) error {
 	const interval = time.Second / endpointChangesPerSecond
 	start := time.Now()
 	for i := range int(tailRoundTime / interval) {
-		slice := target.site.serviceObjects(i % target.site.upstreams)[1] // Element 1 is the Service's EndpointSlice.
+		// Copy a Service's EndpointSlice, which is element 1 of serviceObjects. The copy always has the name "extra", so each write replaces the
+		// previous copy, and takes the extra endpoint away from the previous Service.
+		slice := target.site.serviceObjects(i % target.site.upstreams)[1]
 		slice["metadata"].(object)["name"] = "extra"
 		unusedIP := target.site.endpointIP(target.site.upstreams, i) // The upstream index is one past the last, so no Service has this IP.
 		slice["endpoints"] = []object{{"addresses": []string{unusedIP}}}

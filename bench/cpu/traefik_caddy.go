@@ -57,6 +57,7 @@ func startTraefik(ctx context.Context, target side) (worker, error) {
 	return startOnOneCore(ctx, target, "traefik", "--configFile="+file)
 }
 
+// traefikRoutes returns Traefik's dynamic configuration: one router for each route of each host, and one service for each upstream.
 func traefikRoutes(s site) object {
 	routers, services := object{}, object{}
 	for i := range s.hosts {
@@ -99,7 +100,7 @@ func startCaddy(ctx context.Context, target side) (worker, error) {
 	if target.site.accessLog {
 		server["logs"] = object{}
 		writer := object{"output": "file", "filename": target.accessLogFile(), "roll": false}
-		// By default, Caddy logs all headers. caddyRoutes adds the two that the other proxies log.
+		// By default, Caddy logs all headers. Omit them here. caddyRoutes adds Referer and User-Agent, which the other proxies log too.
 		omit := object{"filter": "delete"}
 		encoder := object{"format": "filter", "fields": object{"request>headers": omit, "request>tls": omit, "resp_headers": omit}}
 		logs["access"] = object{"include": []string{"http.log.access"}, "writer": writer, "encoder": encoder}
@@ -142,7 +143,8 @@ func caddyRoutes(s site) (routes []object) {
 
 func (s side) accessLogFile() string { return filepath.Join(s.stage.Dir, s.name+"-access.log") }
 
-// servers returns one JSON object per endpoint of an upstream, such as {"url": "http://10.244.0.1:9000"} for "url" and "http://".
+// servers returns one JSON object for each endpoint of an upstream. For example, the field "url" and the prefix "http://" give objects such
+// as {"url": "http://10.244.0.1:9000"}.
 func (s site) servers(upstream int, field, prefix string) []object {
 	list := make([]object, s.endpoints)
 	for i := range list {
@@ -161,9 +163,9 @@ func writeJSON(target side, name string, content object) (string, error) {
 	return file, os.WriteFile(file, text, 0o600)
 }
 
-// startOnOneCore starts a Go program pinned to the measured core, so that all of its threads stay there and GOMAXPROCS is 1.
-// GOGC=400 trades some memory for less CPU time. The function waits for a successful response, because Traefik accepts connections
-// before it has loaded its routes.
+// startOnOneCore starts a Go program pinned to the core that is reserved for the measured proxies. All threads of the program stay on that
+// core, and GOMAXPROCS is 1. GOGC=400 trades some memory for less CPU time. The function waits for a successful response, because Traefik
+// accepts connections before it has loaded its routes.
 func startOnOneCore(ctx context.Context, target side, argv ...string) (worker, error) {
 	core, _, err := stage.Cores()
 	if err != nil {

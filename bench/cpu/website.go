@@ -98,8 +98,9 @@ func browserHeaders(destination, accept string) []string {
 
 // visitorLoad returns the load pattern for the web site. Its smallest unit is a whole round, so that both proxies get the same mix.
 func visitorLoad() loadPattern {
+	// connect prepares the clients for one of the compared proxies. It returns a function that runs one round, and a cleanup function.
 	connect := func(target side) (func(context.Context) error, func()) {
-		// The TLS session caches last from round to round. A visitor without them makes a full handshake each time.
+		// The TLS session caches last from round to round. Only every second visitor gets them, and the others make a full handshake each time.
 		var sessions [visitors][lanes]tls.ClientSessionCache
 		for visitor := 0; visitor < visitors; visitor += resumesEvery {
 			for lane := range lanes {
@@ -111,7 +112,7 @@ func visitorLoad() loadPattern {
 			for visitor := range visitors {
 				clients := newVisitorClients(target, visitor, sessions[visitor])
 				g.Go(func() error {
-					visitID := target.sent.Add(1) // a counter
+					visitID := target.sent.Add(1) // The counter gives each visit a unique number.
 					return visit(ctx, clients, visitID)
 				})
 			}
@@ -120,9 +121,10 @@ func visitorLoad() loadPattern {
 		noCleanup := func() {} // Each visit closes its own connections.
 		return runRound, noCleanup
 	}
+	// A step of this load is one round. countedSteps is the number of rounds that are sent when instructions are counted.
 	return loadPattern{
 		connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
-	}.inParallel(1, 1) // one round at a time
+	}.inParallel(1, 1) // one client with one step in flight, so the rounds run one at a time
 }
 
 // newVisitorClients returns a visitor's client for each lane. With HTTP/1.1, each has its own connection. With HTTP/2, all share one.

@@ -15,9 +15,11 @@ import (
 // wrkScript is the Lua script for the load generator wrk. Its format arguments are the first serial number and the list of requests.
 // Each request is one string, or two strings between which the script inserts a unique serial number.
 //
-// The script shuffles the list once and then cycles through it. So all hosts get equally many requests, and with many hosts, a host's
-// data has left the CPU cache before its next request. The script also collects garbage often. Otherwise, similar long strings would
-// pile up in one hash chain of wrk's own LuaJIT.
+// The script shuffles the list once and then cycles through it. So all hosts get equally many requests. With many hosts, a host's data has
+// also left the CPU cache before its next request.
+//
+// The script collects garbage after every 200 unique requests. Otherwise, those long and similar strings would pile up in one hash chain of
+// wrk's own LuaJIT, and slow wrk down.
 const wrkScript = `local sent, requests = %d, {
 %s}
 function init(args)

@@ -1,5 +1,5 @@
-// Command headgate is an edge gateway for Kubernetes. This one binary contains the daemon and all tools around it. The subcommands are
-// in the packages workstation and host. The build for macOS leaves out the latter.
+// Command headgate is an edge gateway for Kubernetes. This one binary contains the daemon and all tools around it. The subcommands are in
+// the packages workstation and host. The build for macOS leaves out the package host.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C exits at once
+	context.AfterFunc(ctx, stop) // After the first signal, restore the default handling, so that a second Ctrl-C exits at once.
 	// Discard client-go's log, which would otherwise be mixed into a command's output. Commands that have a logger redirect it there.
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
 	os.Exit(cli.Execute(ctx, cli.NewRoot(commands()), os.Args[1:], os.Stdout, os.Stderr))

@@ -78,10 +78,10 @@ func (a Attributes) merge(other Attributes) Attributes {
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.
 // An aggregate, such as a /28, is announced as long as the host serves any address in it.
 //
-// In the mode ARPOwner, each address has one owner, which answers ARP for it and is the only host that accepts its packets.
-// Suppose that host A owns 192.0.2.1, host B owns 192.0.2.2, and both announce 192.0.2.0/28. The router could then send A's packets
-// to B. So each owner also announces a host route (/32 or /128).
-// The community no-export keeps that route inside the router's AS.
+// In the mode ARPOwner, each address has one owner, which answers ARP for it and is the only host that accepts its packets. An aggregate
+// alone is then not enough. Suppose that host A owns 192.0.2.1, host B owns 192.0.2.2, and both announce 192.0.2.0/28. The router could
+// send A's packets to B. So each owner also announces a host route (/32 or /128), with the community no-export, which keeps that route
+// inside the router's AS.
 func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
 	routes := make(map[netip.Prefix]Attributes, len(addresses))
 	var needHostRoutes []netip.Addr
@@ -95,7 +95,7 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 				continue
 			}
 			prefix := ad.Prefix(addr)
-			if earlier, found := routes[prefix]; found {
+			if earlier, found := routes[prefix]; found { // Another advertisement or address has produced the same prefix.
 				routes[prefix] = earlier.merge(attributes)
 			} else {
 				routes[prefix] = attributes
@@ -164,7 +164,7 @@ func Join(list []Range) Ranges {
 			continue
 		}
 		previous := &joined[len(joined)-1]
-		startsAfterGap := previous.Last.Less(r.First.Prev())
+		startsAfterGap := previous.Last.Less(r.First.Prev()) // false if r overlaps the previous range, or directly follows it
 		if startsAfterGap {
 			joined = append(joined, r)
 		} else if previous.Last.Less(r.Last) {

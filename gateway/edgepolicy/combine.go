@@ -24,9 +24,10 @@ func (c Combination) Add(blocks []Block) Combination {
 	return c
 }
 
-// AttachedBy returns a copy of a policy's blocks in which each access check records who attached the policy: the host's configuration,
-// a Gateway or a ListenerSet. If a route or an Ingress attached the policy, the copy is unchanged.
-// This owner decides the order of the checks: for example, a Gateway's checks run before those of its routes.
+// AttachedBy returns a copy of a policy's blocks, in which each access check records its owner. The owner is whoever attached the policy:
+// the host's configuration, a Gateway or a ListenerSet. If a route or an Ingress attached the policy, no owner is recorded.
+//
+// The owner decides the order of the checks. For example, a Gateway's checks run before the checks of its routes.
 func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	blocks = slices.Clone(blocks)
 	var owner filter.Owner
@@ -43,7 +44,7 @@ func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	for i, b := range blocks {
 		blocks[i].Filters = make([]filter.Filter, len(b.Filters))
 		for k, f := range b.Filters {
-			blocks[i].Filters[k] = filter.WithOwner(f, owner)
+			blocks[i].Filters[k] = filter.WithOwner(f, owner) // leaves a filter unchanged if it cannot record an owner
 		}
 	}
 	return blocks

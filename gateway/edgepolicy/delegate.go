@@ -64,15 +64,15 @@ func readDelegations(block *filter.Block, list []Delegation) {
 	}
 }
 
-// Delegations returns the entries that apply to a hostname. That is the most specific entry that covers the hostname and, for a
-// wildcard such as *.example.com, also every entry that the wildcard covers.
+// Delegations returns the entries that apply to a hostname. The most specific entry that covers the hostname always applies. If the
+// hostname is itself a wildcard, such as *.example.com, the entries that it covers apply too, such as shop.example.com.
 func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 	var mostSpecific *Delegation
 	for i := range p.Delegate {
 		d := &p.Delegate[i]
 		switch {
 		case coversHost(d.Host, string(host)):
-			if mostSpecific == nil || coversHost(mostSpecific.Host, d.Host) {
+			if mostSpecific == nil || coversHost(mostSpecific.Host, d.Host) { // If the previous entry covers d, then d is more specific.
 				mostSpecific = d
 			}
 		case coversHost(string(host), d.Host):
@@ -95,9 +95,11 @@ func coversHost(pattern, name string) bool {
 	return isWildcard && strings.HasSuffix(name, suffix)
 }
 
-// ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed.
-// For example, with {"/": [shop], "/blog": [blog]}, the namespace shop may have the prefix "/", because a rule for /blog wins over it.
-// For a regex that can match any path, the result is "/blog". Namespaces may be listed as patterns, such as team-*.
+// ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed. d.Paths may list
+// namespaces as patterns, such as team-*.
+//
+// For example, d.Paths is {"/": [shop], "/blog": [blog]}. The namespace shop may have a rule for the prefix "/", because blog's rule for
+// /blog wins over it. But shop may not have a regex that can match any path, and the result is then "/blog".
 func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	rulePath := strings.TrimSuffix(extent.Path, "/")
 	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
@@ -109,7 +111,7 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 		lastSlash := strings.LastIndexByte(prefix, '/')
 		prefix = prefix[:max(0, lastSlash)]
 	}
-	if !matchesAny(d.Paths[prefix], namespace) {
+	if !matchesAny(d.Paths[prefix], namespace) { // If no prefix is delegated, the list is empty and matches no namespace.
 		return extent.Path
 	}
 	if extent.Exact || extent.LongerPrefixesWin {

@@ -39,7 +39,7 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	block.CheckMaxLength(".methods", len(e.Methods), maxExceptMethods)
 	for i, method := range e.Methods {
-		block.At(".methods[%d]", i).CheckToken("", method)
+		block.At(".methods[%d]", i).CheckToken("", method) // A method must be an HTTP token. "" is the position that At has selected.
 		e.Methods[i] = strings.ToUpper(method)
 	}
 	matchesEveryURL := e.Host == "" && e.Path == ""
@@ -53,7 +53,8 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// The field From limits the exception to these client IPs. The list of networks is sent separately, and From refers to its name.
+		// The exception is limited to some client IPs, which converted.From describes. The list of networks is pushed to nginx separately,
+		// through p.ExemptNetworks, and From.Addresses holds only its name.
 		//
 		// During an upgrade, an nginx worker of release 0.3 ignores From, and would exempt all clients. To make such a worker fail closed,
 		// converted.Methods gets a method that no request has, and the real methods go into From.
@@ -93,6 +94,7 @@ func readExemptClients(block *filter.Block, entries []string) *model.IPAllowList
 	return networks
 }
 
+// readHost validates a hostname or a wildcard, and returns it in lower case.
 func readHost(block *filter.Block, text string) string {
 	name, err := model.ParseHostName(strings.ToLower(text))
 	if err != nil {
@@ -108,7 +110,7 @@ func readPrefix(block *filter.Block, field, text string) string {
 	clean := strings.TrimSuffix(text, "/")
 	// A normalized path is absolute, and has no "//" and no dot segments.
 	isClean := clean == "" || path.Clean(clean) == clean
-	isNormalized := strings.HasPrefix(text, "/") && text != "//" && isClean
+	isNormalized := strings.HasPrefix(text, "/") && text != "//" && isClean // "//" needs its own test, because it is trimmed to the clean "/".
 	hasSpecialCharacters := strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl)
 	if !isNormalized || hasSpecialCharacters {
 		block.Refuse(field,

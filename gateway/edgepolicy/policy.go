@@ -57,7 +57,7 @@ type Block struct {
 	Filters       []filter.Filter
 }
 
-// Read parses and validates a policy. kinds defines the supported blocks; production code passes all.Kinds.
+// Read parses and validates a policy. kinds defines the supported blocks; production code passes the registry of all filters, all.Kinds.
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
@@ -66,7 +66,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
-	accessFields := p.readCommonFields(specBlock, spec) // the input for accessHash, to which the loop adds the checks
+	accessFields := p.readCommonFields(specBlock, spec) // These raw fields become accessHash. The loop adds the checks to them.
 	for i := range kinds {
 		kind := &kinds[i]
 		name := kind.Policy.Name // "" if a policy cannot configure this kind of filter
@@ -78,7 +78,8 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			accessFields[name] = spec[name]
 		}
 	}
-	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields.
+	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields from it. Problems with targets go into a
+	// block of their own, because they are recorded later than the others; see below.
 	empty := len(spec) == 0
 	targetsBlock := filter.NewBlock(&object.Meta, "spec")
 	refuseTargets(targetsBlock, spec)
@@ -93,12 +94,13 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	p.recordOutcome(specBlock.Outcome)
 	p.validateOutsideSpec()
-	// Suppose that an author selects a route with targetRefs, which headgate refuses. If the policy has a login, or a misspelled block that
-	// may be one, the route must fail closed. If it has only a cache, the route keeps working. The refusal of targetRefs itself sets
-	// mayHideCheck, so judge the rest of the policy before recording it.
+	// Decide about FailClosedTargets. Suppose that an author selects a route with targetRefs, which headgate refuses. If the policy has a
+	// login, or a misspelled block that may be a login, the route must fail closed. If the policy has only a cache, the route keeps working.
+	//
+	// Recording the refusal of targetRefs always sets mayHideCheck. So mayRestrict judges the rest of the policy first.
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
 	p.recordOutcome(targetsBlock.Outcome)
-	if mayRestrict && p.mayHideCheck {
+	if mayRestrict && p.mayHideCheck { // If the policy has targets, mayHideCheck is set at this point.
 		p.FailClosedTargets = object.AllTargets() // empty unless the policy has a field such as targetRefs
 	}
 	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
@@ -200,6 +202,7 @@ func (p *Policy) validateOutsideSpec() {
 	p.recordOutcome(block.Outcome)
 }
 
+// validateCommonFields validates shareWith, delegate and except. It also normalizes p.Delegate, and fills p.Exceptions.
 func (p *Policy) validateCommonFields(block *filter.Block) {
 	validateNamespaces(block.At(".shareWith"), p.ShareWith)
 	readDelegations(block, p.Delegate)

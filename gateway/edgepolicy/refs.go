@@ -43,7 +43,7 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 				"annotation %s is unknown; write %s", problem.Quote(name), snapshot.PoliciesAnnotation)})
 		}
 	}
-	slices.SortFunc(refs, func(a, b claim.PolicyRef) int { return strings.Compare(a.Field, b.Field) })
+	slices.SortFunc(refs, func(a, b claim.PolicyRef) int { return strings.Compare(a.Field, b.Field) }) // The map's order is random.
 	list := strings.TrimSpace(objectAnnotations[snapshot.PoliciesAnnotation])
 	if list == "" {
 		return refs
@@ -60,14 +60,15 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 	return refs
 }
 
-// MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations.
+// MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations. field is the
+// path at which the annotation was found.
 func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
 	return claim.PolicyRef{
 		Referrer: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations",
 	}
 }
 
-// Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation.
+// Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation, "headgate.io/policies".
 func Misspelled(name string) bool {
 	const correct = snapshot.PoliciesAnnotation
 	const maxTypos = 2
@@ -93,8 +94,9 @@ type Default struct {
 	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets selects individual objects. It is an alternative to Namespaces.
 	Targets []claim.Target `json:"Targets,omitempty"`
-	// Replaces lists the access control settings of other gateway products that this policy replaces, such as a Traefik Middleware.
-	// A fingerprint identifies the content of each replaced setting. If Replaces is set, Policy may be empty.
+	// Replaces lists the access control settings of other gateway products that this policy replaces, such as a Traefik Middleware. Each item
+	// has a fingerprint of the setting's content, so that routes can fail closed if the setting changes. Policy may be empty if the
+	// administrator wants to drop these settings without a replacement.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
 	// AppliesWhereReferenced selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
 	AppliesWhereReferenced bool `json:"WhereNamed,omitempty"`
@@ -113,7 +115,7 @@ func (d Default) AppliesIn(namespace string) bool {
 	return len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace)
 }
 
-// RefsForTarget lists the policies of the entries that have a matching target.
+// RefsForTarget returns a reference for each entry that has at least one target for which matches returns true.
 func RefsForTarget(entries []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
 	for _, d := range entries {
 		if slices.ContainsFunc(d.Targets, matches) {

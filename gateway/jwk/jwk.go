@@ -70,7 +70,7 @@ func FromProviderSet(text []byte) ([]Key, error) {
 		switch key, err := parseKey(encodedKey); {
 		case err != nil:
 			lastErr = fmt.Errorf("it has no usable key: key %d: %w", i+1, err)
-		case key.K != "":
+		case key.K != "": // an HMAC key
 			lastErr = errors.New("it has no usable key: anybody could sign with a published HMAC secret")
 		case len(keys) < MaxKeys:
 			keys = append(keys, key)
@@ -155,7 +155,7 @@ func parseKey(encodedKey json.RawMessage) (Key, error) {
 	if fields.Private != "" {
 		return Key{}, errPrivate
 	}
-	// Tolerate base64 padding, although a JWK should not have any.
+	// Strip base64 padding. A JWK should not have any, but it is tolerated.
 	for _, number := range []*string{&fields.N, &fields.E, &fields.X, &fields.Y} {
 		*number = strings.TrimRight(*number, "=")
 	}
@@ -218,7 +218,7 @@ func algorithmsOf(key any) (string, error) {
 		if bits := key.N.BitLen(); bits < minRSABits || bits > maxRSABits {
 			return "", fmt.Errorf("it has %d bits; use an RSA key of %d to %d bits", bits, minRSABits, maxRSABits)
 		}
-		if key.E < 3 || key.E%2 == 0 || key.E>>31 != 0 { // the exponent must be odd and fit into 31 bits
+		if key.E < 3 || key.E%2 == 0 || key.E>>31 != 0 { // The exponent must be at least 3, be odd, and fit into 31 bits.
 			return "", errors.New("its exponent is invalid")
 		}
 		return "RS256 RS384 RS512 PS256 PS384 PS512", nil
@@ -229,7 +229,7 @@ func algorithmsOf(key any) (string, error) {
 		}
 	case ed25519.PublicKey:
 		return "EdDSA Ed25519", nil
-	case []byte:
+	case []byte: // the shared secret of an HMAC key
 		if len(key) < MinSecretBytes || len(key) > maxSecretBytes {
 			return "", fmt.Errorf("it has %d bytes; use a random secret of %d to %d bytes", len(key), MinSecretBytes, maxSecretBytes)
 		}

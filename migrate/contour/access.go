@@ -17,8 +17,8 @@ import (
 //
 // The conversion must never drop an access check silently. So each input field, a framework.Field, tracks whether it has been read, for
 // example with Text or Bool. If an access setting stays unread, the rules that depend on it (Rule.From) fail closed. A field whose value
-// does not matter must therefore be accepted explicitly. There are also three ways to put a field into the migration report:
-// Note makes a remark, Differs warns that the behavior changes, and FailClosed makes the dependent rules fail closed.
+// does not matter must therefore be accepted explicitly, with a method such as AcceptText. Three methods put a field into the migration
+// report: Note adds information, Differs warns that the behavior changes, and FailClosed makes the dependent rules fail closed.
 
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
@@ -76,6 +76,7 @@ func (h *host) convertIPFilters(rule *framework.Rule, routeField framework.Field
 		if networks != nil {
 			h.addSourceField(rule, field)
 			spec := framework.Map{"clients": framework.Map{list.policyName: networks}}
+			// h.Policy creates an EdgePolicy from a source field, a name and a spec.
 			rule.Policies = append(rule.Policies, h.Policy(field, section.Object().Name+"-clients", spec))
 		}
 	}
@@ -105,7 +106,7 @@ func (h *host) convertRateLimit(rule *framework.Rule, routeField framework.Field
 func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	requiredProvider := policy.Get("require").Text()
 	providers := h.virtualHost.Get("jwtProviders").Items()
-	if policy.Get("disabled").Bool() && requiredProvider == "" {
+	if policy.Get("disabled").Bool() && requiredProvider == "" { // The route opts out of the default provider.
 		return
 	}
 	// Find the provider that the route requires, or the default provider if it names none.
@@ -134,7 +135,8 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	}
 }
 
-// readProvider converts a JWT provider to the `jwt` settings of an EdgePolicy. It returns nil if the provider must fail closed.
+// readProvider converts a JWT provider to the `jwt` settings of an EdgePolicy. name is the base name for a Secret with the provider's keys,
+// if one is needed. The result is nil if the provider's routes must fail closed.
 func (h *host) readProvider(provider framework.Field, name string) framework.Map {
 	issuer := provider.Get("issuer").Text()
 	audiences := provider.Get("audiences").Texts()
@@ -142,7 +144,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 		provider.FailClosed("headgate checks the issuer of every token; add issuer")
 		return nil
 	}
-	// Envoy requires only the claims that it is configured to compare, so all others are optional.
+	// Envoy accepts tokens without the claims exp and sub. It requires aud only if the provider lists audiences.
 	jwt := framework.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
 	remote := provider.Get("remoteJWKS")
 	if len(audiences) > 0 {
@@ -176,14 +178,14 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostAuthorization, rou
 	}
 	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings.
 	disabled := h.globalAuth.Get("authPolicy.disabled").Bool()
-	if hostAuthorization.Exists() { // an authorization section enables the global server even without an authPolicy
+	if hostAuthorization.Exists() { // Without an authPolicy, the section sets disabled to false, even if it was true globally.
 		disabled = hostAuthorization.Get("authPolicy.disabled").Bool()
 	}
 	if routePolicy.Exists() {
 		disabled = routePolicy.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
-		routePolicy.MarkConverted() // marks it as converted, because it has no further effect
+		routePolicy.MarkConverted() // Without a server, the route's authPolicy has no effect.
 		return
 	}
 	h.addSourceField(rule, hostAuthorization)
@@ -213,7 +215,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	rule.From = append(rule.From, server)
 	// Find the ExtensionService. An HTTPProxy names it in extensionRef, and contour.yaml in extensionService.
 	ref := server.Get("extensionRef")
-	ref.Get("apiVersion").AcceptText() // marks it as converted; the value does not matter
+	ref.Get("apiVersion").AcceptText() // The value does not matter.
 	namespace := cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace)
 	name := cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text())
 	key := parseKey(namespace, name)
@@ -228,8 +230,9 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		settings := server.Get("httpSettings")
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthHTTPProtocol
 		auth.HTTPAuthConfig = &gatewayv1.HTTPAuthConfig{
-			Path:                   settings.Get("pathPrefix").Text(),
-			AllowedRequestHeaders:  exactHeaderNames(settings.Get("allowedAuthorizationHeaders")),
+			Path:                  settings.Get("pathPrefix").Text(),
+			AllowedRequestHeaders: exactHeaderNames(settings.Get("allowedAuthorizationHeaders")),
+			// OnlyHeaders puts a dummy name into an empty list, because Gateway API would read an empty list as "all headers".
 			AllowedResponseHeaders: framework.OnlyHeaders(exactHeaderNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {
@@ -253,14 +256,14 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	if timeout := server.Get("responseTimeout"); timeout.Exists() {
 		timeout.Note("headgate waits 10 s for the server")
 	}
-	// The server sees the request before any filter changes it.
+	// Put the filter first, so that the server sees the request before any other filter changes it.
 	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})
 }
 
 // extensionBackend returns the backend for the spec of an ExtensionService, and converts the protocol of that backend.
 func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.BackendObjectReference {
 	services := spec.Get("services").Items()
-	services[0].Get("weight").AcceptInt()
+	services[0].Get("weight").AcceptInt() // The weight does not matter, because only the first Service is used.
 	for _, further := range services[1:] {
 		further.Differs("ExternalAuth asks one Service, the first of the list")
 	}
@@ -270,7 +273,8 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	return backend.BackendObjectReference
 }
 
-// extensionProtocol expresses the protocol of an ExtensionService as the protocol of an HTTPProxy's service.
+// extensionProtocol translates the protocol of an ExtensionService into a value for convertBackendProtocol, which expects the protocol of a
+// service in an HTTPProxy: "", "tls", "h2" or "h2c".
 func extensionProtocol(spec, server framework.Field) string {
 	const plainText, withTLS = "", "tls"
 	protocol := cmp.Or(spec.Get("protocol").Text(), "h2") // "h2" is HTTP/2 with TLS, and "h2c" without

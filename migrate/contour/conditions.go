@@ -13,12 +13,14 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. Field.FailClosed reports a condition that
-// cannot be converted, and makes its route fail closed.
+// This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. A framework.Field is a position in an input
+// object. Its method FailClosed reports a condition that cannot be converted, and makes the route fail closed.
 //
-// An HTTPProxy can include others. For example, if it includes one with the prefix /shop, and that one has a route with the prefix
-// /cart, the route matches /shop/cart. The type route embeds these combined conditions. The type host is a virtual host, with the routes
-// of all its HTTPProxies.
+// An HTTPProxy can include others. For example, if a root HTTPProxy includes a child at the prefix /shop, and the child has a route with
+// the prefix /cart, that route matches /shop/cart.
+//
+// Two types come from hosts.go. A route is one route of an HTTPProxy, and embeds its combined conditions. A host is a virtual host, and its
+// members are the root HTTPProxy and all HTTPProxies that the root includes.
 
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
@@ -43,13 +45,14 @@ type valueCondition struct {
 	name    string
 	// pattern is a regular expression for the value. exact is also set if the condition is a plain comparison.
 	pattern, exact string
-	// matchesIfMissing means that a negated condition also matches if the header is missing.
+	// negated inverts the comparison, as in notexact. matchesIfMissing is set if a negated condition also matches a request that lacks the
+	// header.
 	negated, matchesIfMissing bool
 }
 
 var repeatedSlashes = regexp.MustCompile(`//+`)
 
-// combinedWith returns c combined with a list of further conditions. Paths are concatenated.
+// combinedWith returns c combined with list, which is the field `conditions` of an include or a route. Paths are concatenated.
 func (c conditions) combinedWith(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
 	pathCount := 0
@@ -129,7 +132,7 @@ func (c conditions) key() string {
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
 }
 
-// resolveRouteOverlaps adapts the routes of a host whose meaning depends on its other routes.
+// resolveRouteOverlaps adapts those routes whose meaning depends on other routes of the same host.
 func (h *host) resolveRouteOverlaps() {
 	routes := h.routes()
 	byConditions := replaceDuplicateRoutes(routes)
@@ -149,7 +152,8 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 			winners[r.key()] = r
 			continue
 		}
-		// The placeholder for an invalid include exists only to make its paths fail closed, and never displaces another route.
+		// If an include is invalid, a placeholder route (invalidInclude) makes its paths fail closed. A placeholder never displaces another
+		// route, even though it comes later.
 		if r.invalidInclude {
 			r.replaced = true
 			continue
@@ -163,8 +167,8 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 	return winners
 }
 
-// yieldToPrefixWithSlash turns the prefix /a into an exact match if another route has the prefix /a/. Gateway API does not distinguish
-// the two prefixes, but Contour sends all paths below /a/ to that other route.
+// yieldToPrefixWithSlash turns the prefix /a into an exact match if another route has the prefix /a/. Contour sends all paths below /a/ to
+// that other route. Gateway API does not distinguish the two prefixes, so this route must give up those paths.
 func (r *route) yieldToPrefixWithSlash(byConditions map[string]*route) {
 	withSlash := r.conditions
 	withSlash.path += "/"
@@ -174,9 +178,9 @@ func (r *route) yieldToPrefixWithSlash(byConditions map[string]*route) {
 	}
 }
 
-// requireOppositeRoutes checks the conditions that match a missing header, such as "X-Beta is not present". Gateway API cannot express
-// them, so they are left out of the match. That is correct only if there is also a route for "X-Beta is present", which is more specific
-// and takes the requests that have the header. Without such a route, this route fails closed.
+// requireOppositeRoutes checks the conditions that match a missing header, such as "X-Beta is not present". Gateway API cannot express such
+// a condition, so the converted route lacks it, and would also match requests that have the header. That is harmless only if there is a
+// second route for "X-Beta is present", which is more specific and takes those requests. Without the second route, this route fails closed.
 func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
 	if r.replaced {
 		return
@@ -207,7 +211,7 @@ func (h *host) keepBarePaths() {
 		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
-		outer := routeForPath(routes, bare)
+		outer := routeForPath(routes, bare) // the route that gets /a in Contour, such as the route for /
 		// No extra match is needed if /a has no route, if it has an exact or regex route, or if both routes have the same checks.
 		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
 			continue
@@ -272,7 +276,8 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	}
 	// Conditions that match a missing header are left out; see requireOppositeRoutes.
 	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.matchesIfMissing })
-	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
+	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression. Each pass of
+	// the loop handles one name, and removes its conditions from values.
 	for len(values) > 0 {
 		first := values[0]
 		var same, others []valueCondition

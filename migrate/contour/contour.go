@@ -17,7 +17,7 @@ const (
 	kindDelegation           = "TLSCertificateDelegation"
 	kindExtension            = "ExtensionService"
 	kindContourConfiguration = "ContourConfiguration"
-	// kindContourDeployment has the configuration for the Gateway provisioner.
+	// kindContourDeployment holds Contour's configuration if the Gateway provisioner has installed Contour.
 	kindContourDeployment = "ContourDeployment"
 
 	// httpsRedirectStatus is the status with which Envoy redirects to HTTPS.
@@ -28,7 +28,8 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
-		// DefinesRoutes marks the kind that defines routes. Harmless lists fields that never restrict access, and so never close a route.
+		// DefinesRoutes marks the kind whose objects become routes. A field that is not converted normally makes its routes fail closed. The
+		// fields in Harmless are exempt, because they never restrict access.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", DefinesRoutes: true, Harmless: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
@@ -42,9 +43,10 @@ func Product() framework.Product {
 		Controllers: []string{annotationPrefix}, ClassNameHints: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		AccessControlValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
-		Annotations:         []string{annotationPrefix},
-		Harmless:            []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
-		Convert:             convert, FeatureTable: conversionTable(),
+		// Annotations has the prefix of Contour's annotations, and Harmless lists those annotations that never restrict access.
+		Annotations: []string{annotationPrefix},
+		Harmless:    []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
+		Convert:     convert, FeatureTable: conversionTable(),
 	}
 }
 
@@ -62,11 +64,11 @@ func tuningFields() []string {
 // converter holds the state of one conversion.
 type converter struct {
 	*framework.Conversion
-	settings
+	settings // Contour's global configuration, such as globalAuth
 	// included is the set of HTTPProxies that are reachable from a root HTTPProxy.
 	included map[*framework.Object]bool
-	// portsWithProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets.
-	// That overrides the annotations of the Service.
+	// portsWithProtocol is the set of Service ports, as "namespace/name:port", for which an HTTPProxy sets the backend protocol. That protocol
+	// overrides the Service's annotations.
 	portsWithProtocol map[string]bool
 }
 
@@ -75,7 +77,7 @@ func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, portsWithProtocol: map[string]bool{}}
 	c.readSettings()
 	for _, delegation := range c.Objects(kindDelegation) {
-		delegation.Get("spec.delegations").MarkConverted() // mark as converted; the framework writes ReferenceGrants where needed
+		delegation.Get("spec.delegations").MarkConverted() // The framework replaces delegations by ReferenceGrants where needed.
 	}
 	c.addGlobalAuthToCopiedRoutes()
 	hosts := c.convertProxies()
@@ -83,21 +85,23 @@ func convert(conversion *framework.Conversion) {
 		c.convertIngress(ingress)
 	}
 	c.convertServiceAnnotations()
-	// If a root HTTPProxy includes the namespace blog at /blog, that namespace must not be able to serve other paths afterwards.
+	// Keep teams isolated. If a root HTTPProxy includes an HTTPProxy of the namespace blog at /blog, that namespace must still be confined to
+	// /blog after the migration.
 	c.delegatePaths(hosts)
 	// Link each route to the Contour installation that serves its class.
 	c.AssignInstallations(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, installation := range c.OwnInstallations() {
-			// Contour applies this check to the whole installation, but ExternalAuth exists only for single rules. Tell the framework
-			// that every route of the installation needs it.
+			// Contour applies globalExtAuth to the whole installation, but Gateway API's ExternalAuth filter exists only for single rules. Tell the
+			// framework that every route of the installation needs this check.
 			installation.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}
 }
 
 // addGlobalAuthToCopiedRoutes applies Contour's globalExtAuth, which requires external authorization on all routes, to the Gateway API
-// routes that were copied from the input. It must run before other routes are added, because those get their authorization elsewhere.
+// routes that were copied from the input. It must run before the HTTPProxies and Ingresses are converted, while c.Routes has only the
+// copied routes. Converted routes get their authorization during their conversion.
 func (c *converter) addGlobalAuthToCopiedRoutes() {
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {

@@ -15,7 +15,7 @@ import (
 // In the pattern, a segment is a slash, any number of dots, one allowed character that is not a dot, and then any allowed characters.
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
-// maxHostsPerPolicy is how many hosts one policy may have.
+// maxHostsPerPolicy is the most hosts that the `delegate` block of one EdgePolicy may list.
 const maxHostsPerPolicy = 256
 
 // delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
@@ -53,7 +53,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
 		for chunk := range slices.Chunk(entries[name], maxHostsPerPolicy) {
-			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
+			// PolicyIn creates an EdgePolicy from a namespace, a source field, a name and a spec. The source field is left empty, so that an error
+			// in one HTTPProxy cannot make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
 		// Only a Gateway in headgate's own namespace can enforce the delegation on a shared address. For any other Gateway, add a manual
@@ -73,8 +74,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	for _, m := range h.members {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
-		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself.
-		// m.includeChain lists the includes that lead from the root to this HTTPProxy.
+		// A delegation cannot express an include's conditions on headers or query parameters (valueConditions). Report that at the include that
+		// names this HTTPProxy. It is the last entry of m.includeChain, the includes that lead here from the root.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.includeChain[len(m.includeChain)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
@@ -91,7 +92,7 @@ func (h *host) delegatedPaths() map[string][]string {
 		}
 		if path == "" {
 			path = "/"
-			namespaces = append(namespaces, h.namespacesSharingHost()...)
+			namespaces = append(namespaces, h.namespacesSharingHost()...) // Their existing routes for this hostname must keep working.
 		}
 		slices.Sort(namespaces)
 		paths[path] = slices.Compact(namespaces)

@@ -30,7 +30,8 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 		switch {
 		case !strings.EqualFold(name, "Host"):
 			framework.SetHeader(rule.RequestHeaders(), name, value)
-		case value != "" && rule.BackendRefs != nil: // Gateway API changes Host by a URLRewrite, which needs a backend
+		case value != "" && rule.BackendRefs != nil:
+			// The header is Host. Gateway API can only change it with a URLRewrite, which needs a backend and cannot remove the header.
 			rule.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 		}
 	})

@@ -34,7 +34,8 @@ type host struct {
 // member is an HTTPProxy at one place in the tree of includes.
 type member struct {
 	proxy *framework.Object
-	// conditions combines the conditions of all includes that lead here. That is Contour's term for matches on the path, headers and query.
+	// conditions combines the conditions of all includes that lead here. "Condition" is Contour's term for a match on the path, a header or a
+	// query parameter.
 	conditions   conditions
 	includeChain []framework.Field // the includes that lead from the root to this HTTPProxy
 	routes       []*route
@@ -47,7 +48,7 @@ type route struct {
 	namespace      string
 	invalidInclude bool // this is the placeholder of an invalid include
 	replaced       bool // another route with the same conditions wins
-	// originalPrefix is the original prefix, if the route was changed from a prefix match to an exact match.
+	// originalPrefix is set if the conversion has changed the route from a prefix match to an exact match. It holds the former prefix.
 	originalPrefix string
 }
 
@@ -115,7 +116,8 @@ func classOf(o *framework.Object) string {
 	return cmp.Or(fromContourAnnotation, fromKubernetesAnnotation, fromSpec)
 }
 
-// gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
+// gatewayOf returns the label of the Gateway for an object. Each ingress class gets its own Gateway, because one Contour installation may
+// be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	// The label distinguishes the generated Gateways. It is "" for the default class, and "internal" for contour-internal.
 	class := classOf(o)
@@ -123,7 +125,7 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 	if class != defaultClass {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
-	return c.SeparateGateway(o, class, label)
+	return c.SeparateGateway(o, class, label) // extends the label if two installations share the class
 }
 
 // collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, the report says so for
@@ -151,7 +153,7 @@ func (h *host) convert() {
 	}
 	tlsListener := h.convertTLSListener()        // nil if the host has no TLS
 	h.addMemberTree(&member{proxy: h.root}, nil) // the root has no ancestors
-	h.resolveRouteOverlaps()
+	h.resolveRouteOverlaps()                     // handles routes that affect each other, such as two with equal conditions
 	// In Contour, a request for /a does not match the prefix /a/, and goes to another route, such as /. In Gateway API, it does match.
 	// If the two routes have different access checks, add an exact match for /a to the route that had the request in Contour.
 	h.keepBarePaths()
@@ -164,8 +166,9 @@ func (h *host) convert() {
 	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
-// addMemberTree adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier
-// one, as in Contour.
+// addMemberTree adds an HTTPProxy and everything that it includes to h.members. The included HTTPProxies come first. The order matters,
+// because of two routes with equal conditions, the later one wins, as in Contour. ancestors are the HTTPProxies above m, and are used to
+// detect cycles.
 func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
@@ -177,7 +180,7 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		child := h.Find(kindProxy, namespace, name)
 		combined := m.conditions.combinedWith(include.Get("conditions"))
 		key := combined.key()
-		addsCondition := key != m.conditions.key() // Several includes without conditions are normal.
+		addsCondition := key != m.conditions.key() // Includes without conditions all have the same key, but are not duplicates.
 		if addsCondition && slices.Contains(includedKeys, key) {
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
@@ -240,14 +243,17 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 			httpRules = append(httpRules, h.convertRoute(m, r))
 		}
 	}
-	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: closing one closes the route.
+	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: if FailClosed is called on one of
+	// them, the route fails closed.
 	addHTTPRoute := func(name string, rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
 			From: slices.Concat(h.sharedFields, m.includeChain),
 		})
 	}
-	if tcpProxyTakesTLS { // No HTTPS request reaches these rules, so all that remains of them is the redirect.
+	// The tcpproxy gets all TLS connections, so no request reaches the rules that require HTTPS. All that remains of those rules is their
+	// redirect from HTTP to HTTPS.
+	if tcpProxyTakesTLS {
 		for _, rule := range httpsOnlyRules {
 			reduceToHTTPSRedirect(rule)
 		}

@@ -16,17 +16,17 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 	annotation := func(name string) framework.Field { return ingress.Annotation(annotationPrefix + name) }
 	annotation("websocket-routes").AcceptText() // needs no conversion, because headgate always allows WebSockets
 	warnAboutTLSVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
-	gateway := c.gatewayOf(ingress)
+	gateway := c.gatewayOf(ingress) // Each ingress class gets its own Gateway.
 	certNamespace := annotation("tls-cert-namespace")
 	certNamespace.AcceptText() // marks the annotation as converted, even if no listener has a certificate
 	// The generic converter builds the routes, and passes each one to this callback for Contour's additions.
 	ingresses.Convert(c.Conversion, ingress, func(r *framework.Route) {
-		for i := range r.On {
-			l := &r.On[i]
-			l.Gateway = gateway
+		for i := range r.On { // r.On lists the route's listeners: one for HTTP, and one for HTTPS if the host has TLS.
+			listener := &r.On[i]
+			listener.Gateway = gateway
 			// A certificate in another namespace may only be used if a TLSCertificateDelegation allows it.
-			if l.Secret.Name != "" && certNamespace.Text() != "" {
-				l.Secret = c.requireDelegation(certNamespace, parseKey(certNamespace.Text(), l.Secret.Name))
+			if listener.Secret.Name != "" && certNamespace.Text() != "" {
+				listener.Secret = c.requireDelegation(certNamespace, parseKey(certNamespace.Text(), listener.Secret.Name))
 			}
 		}
 		for _, rule := range r.Rules {
@@ -46,7 +46,7 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 			allowHTTP.FailClosed("a host of the Ingress has no TLS either, so Contour does not serve it")
 			return
 		}
-		r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
+		r.On = slices.DeleteFunc(r.On, func(listener framework.Listener) bool { return listener.Protocol == gatewayv1.HTTPProtocolType })
 	})
 }
 

@@ -17,12 +17,13 @@ import (
 // convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 //
-// h is a root HTTPProxy with all HTTPProxies that it includes, and proxy is the one that has the route r. r.path is the route's full
-// path, and r.kind says how it matches. r.originalPrefix is set if the conversion has turned a prefix match into an exact match.
+// h is a root HTTPProxy together with all HTTPProxies that it includes. proxy is the HTTPProxy that defines the route r. r.path is the
+// route's full path, and r.kind says how it matches. r.originalPrefix is set if the conversion has turned a prefix match into an exact
+// match.
 func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
-	rule := &framework.Rule{From: []framework.Field{r.field}}
+	rule := &framework.Rule{From: []framework.Field{r.field}} // From lists the input fields that the rule is made from.
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
-	if !r.invalidInclude { // the placeholder for an invalid include has no settings, and fails closed
+	if !r.invalidInclude { // An invalid include is represented by a placeholder route, which has no settings and fails closed.
 		h.convertRouteSettings(rule, r)
 	}
 	h.preserveStringPrefix(rule, proxy, r)
@@ -31,6 +32,7 @@ func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 
 // preserveStringPrefix keeps Contour's prefix matching, in which /app also matches /apple. Gateway API matches only whole segments.
 func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *route) {
+	// originalPrefix equals path if the prefix /a has become the exact match /a, because another route has the prefix /a/.
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
 	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
 		return
@@ -38,10 +40,11 @@ func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *rout
 	// If the root includes an HTTPProxy of another namespace at /app, that namespace gets only /app and the paths below it, not /apple.
 	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == proxy.conditions.path
 	if isDelegatedPrefix {
+		// The message says that paths such as /apple go to other rules, because a namespace is confined to whole segments.
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
 		return
 	}
-	rule.StringPrefix = r.path
+	rule.StringPrefix = r.path // tells the framework to match /apple too
 }
 
 func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
@@ -68,8 +71,9 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	variables := variablesOf(r.namespace, rule.BackendRefs) // expands Contour's variables, such as the namespace, in header values
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
-	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders) // From lists the input fields that the rule was made from
-	// Envoy passed the client certificate in this header, so the backend trusts it. headgate does not, and must remove a forged value.
+	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
+	// Envoy passed the client certificate in this header, so the backend trusts the header. headgate does not pass the certificate on, so it
+	// must remove any value that a client has forged. The value "" removes a header.
 	if h.virtualHost.Get("tls.clientValidation.forwardClientCertificate").Exists() {
 		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
 	}
@@ -157,15 +161,16 @@ func convertRetryPolicy(rule *framework.Rule, policy framework.Field) {
 	setRetries(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(retryOn, retryConditions, statuses))
 }
 
-// noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
+// noteAffinityCookie handles the cookieRewritePolicies that change nothing, because they only ask for the attributes that headgate's
+// session cookie already has. Such a policy gets a note in the report. All other policies are left unconverted.
 func (h *host) noteAffinityCookie(route framework.Field) {
-	defaults := framework.Map{
+	headgateCookie := framework.Map{
 		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax",
 		"secure": h.virtualHost.Get("tls").Exists(),
 	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
-		differsFromDefault := func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }
-		if !slices.ContainsFunc(policy.Keys(), differsFromDefault) {
+		differsFromHeadgate := func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), headgateCookie[key]) }
+		if !slices.ContainsFunc(policy.Keys(), differsFromHeadgate) {
 			policy.Note("the session cookie of headgate has these attributes")
 		}
 	}

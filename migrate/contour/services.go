@@ -26,7 +26,7 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 		h.convertBackendProtocol(service, backend, service.Get("protocol").Text())
 		if service.Get("mirror").Bool() {
 			mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: backend.BackendObjectReference}
-			if percent := service.Get("weight").Int(); percent > 0 {
+			if percent := service.Get("weight").Int(); percent > 0 { // The weight of a mirror is the percentage of requests that it gets.
 				mirror.Percent = new(int32(min(percent, 100)))
 			}
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
@@ -36,7 +36,7 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
-	h.convertLoadBalancing(rule, r.field, "http")
+	h.convertLoadBalancing(rule, r.field, "http") // "http" is the type of the health check.
 }
 
 // backendHeaderFilters converts the header policies that apply to a single Service of a route.
@@ -66,12 +66,14 @@ func weightOf(service framework.Field, all []framework.Field) *int32 {
 	return weight
 }
 
+// portKey returns a backend's key in converter.portsWithProtocol.
 func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// convertBackendProtocol sets the protocol and the TLS verification of a backend. section has the fields `protocol` and `validation`.
-// The protocol is "tls" for HTTPS, "h2" or "h2c" for HTTP/2 with or without TLS, or "" to use the Service's annotations.
+// convertBackendProtocol sets the protocol and the TLS verification of a backend. section is the entry of `services`, or the spec of an
+// ExtensionService, that has the fields `protocol` and `validation`. protocol is "tls" for HTTPS, "h2" for HTTP/2 with TLS, "h2c" for
+// HTTP/2 without TLS, or "" to use the Service's annotations.
 func (c *converter) convertBackendProtocol(section framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := section.Object().Namespace
 	name := string(backend.Name)
@@ -95,7 +97,7 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 
 func isTLSProtocol(protocol string) bool { return protocol == "tls" || protocol == "h2" }
 
-// protocolWithoutTLS returns the cleartext form of "h2" or "tls". Plain HTTP/1.1 has no name.
+// protocolWithoutTLS returns the cleartext form of a protocol: "h2c" for "h2", and "" (plain HTTP/1.1) for "tls".
 func protocolWithoutTLS(protocol string) string {
 	if protocol == "h2" {
 		return "h2c"
@@ -151,7 +153,7 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 	return protocol, annotation
 }
 
-// convertServiceAnnotations converts the annotations of the backends of all routes.
+// convertServiceAnnotations converts Contour's annotations on the Services that any route uses as a backend.
 func (c *converter) convertServiceAnnotations() {
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
@@ -232,7 +234,7 @@ func (c *converter) convertHealthCheck(section framework.Field, checkType string
 	timeout := cmp.Or(health.Get("timeoutSeconds").Int(), defaultTimeoutSeconds)
 	timeout = min(timeout, interval, maxTimeoutSeconds)
 	annotate(health, "health-check-timeout", fmt.Sprint(timeout, "s"))
-	// The default thresholds are the same in Contour and in headgate.
+	// A threshold that is not set needs no annotation, because the defaults are the same in Contour and in headgate.
 	if n := health.Get("unhealthyThresholdCount").Int(); n > 0 {
 		annotate(health, "health-check-fall", strconv.Itoa(n))
 	}
@@ -247,7 +249,7 @@ func (c *converter) usesTLS(service framework.Field) bool {
 	return isTLSProtocol(protocol)
 }
 
-// expectedStatuses converts Contour's half-open status ranges into inclusive ranges such as "200-299".
+// expectedStatuses converts Contour's half-open status ranges into inclusive ranges: {start: 200, end: 300} becomes "200-299".
 func expectedStatuses(health framework.Field) string {
 	var ranges []string
 	for _, r := range health.Get("expectedStatuses").Items() {

@@ -14,9 +14,9 @@ import (
 type settings struct {
 	disablePermitInsecure bool     // routes cannot opt out of the redirect to HTTPS
 	rootNamespaces        []string // the only namespaces that may have root HTTPProxies; nil allows all
-	// globalAuth is globalExtAuth, the server for all hosts that name none.
+	// globalAuth is the setting globalExtAuth: the authorization server for all hosts that do not name their own.
 	globalAuth framework.Field
-	// The default header policies, and whether Ingresses get them.
+	// requestHeaders and responseHeaders are the global header policies. They apply to Ingresses only if applyHeadersToIngresses is set.
 	requestHeaders, responseHeaders framework.Field
 	applyHeadersToIngresses         bool
 }
@@ -54,7 +54,7 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
 		files = append(files, values.Get("configInline"))
-		c.ChartExposure(values, values.Get("envoy.service")) // closes all routes if Envoy's Service is private
+		c.ChartExposure(values, values.Get("envoy.service")) // makes all routes fail closed if Envoy's Service is private
 		if len(c.Workloads()) == 0 {                         // the input has no Deployment or DaemonSet of Contour
 			c.addRelease(values)
 		}
@@ -64,7 +64,7 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 
 // readConfigFile converts one contour.yaml, and reports its unconverted settings.
 func (c *converter) readConfigFile(file framework.Field) {
-	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
+	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) }) // uses the key names of contour.yaml
 	for _, key := range file.Keys() {
 		if key == "policy" || key == "globalExtAuth" {
 			continue // These are read later, for each rule.
@@ -90,6 +90,7 @@ func (c *converter) collectConfigResources() (specs []framework.Field) {
 	return specs
 }
 
+// readConfigResource converts the configuration in one custom resource.
 func (c *converter) readConfigResource(spec framework.Field) {
 	c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
 	c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
@@ -98,15 +99,16 @@ func (c *converter) readConfigResource(spec framework.Field) {
 	}
 }
 
-// readCommandLines reads the arguments of Contour's Deployments and DaemonSets.
+// readCommandLines reads the arguments of Contour's Deployments and DaemonSets. configurationsFound is the number of configuration files
+// and custom resources in the input.
 func (c *converter) readCommandLines(configurationsFound int) {
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
-			if strings.Contains(container.Get("image").Text(), "envoy") { // only Envoy's Service shows how Contour is exposed
-				c.ReadExposure(workload)
+			if strings.Contains(container.Get("image").Text(), "envoy") { // Envoy carries the traffic, so its Service shows how Contour is exposed.
+				c.ReadExposure(workload) // makes all routes fail closed if that Service is private
 			}
 			args := container.Get("args")
-			if slices.Contains(args.Texts(), "serve") {
+			if slices.Contains(args.Texts(), "serve") { // "contour serve" is the controller.
 				c.addInstallation(container, framework.Flags(args))
 			}
 			c.readFlags(args)
@@ -129,7 +131,7 @@ func (c *converter) addInstallation(from framework.Field, flags framework.Settin
 		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
-	c.ListUnknown(from, flags, harmlessFlag) // Take has removed the two flags above from flags
+	c.ListUnknown(from, flags, harmlessFlag) // reports the other flags; Take has removed the two flags above
 }
 
 // addRelease records an installation that is known only from its Helm values.
@@ -163,6 +165,7 @@ func (c *converter) readFlags(field framework.Field) {
 	}
 }
 
+// warnBehindLoadBalancer warns that Envoy got its client IPs from a load balancer. key is the setting that headgate.yaml needs for that.
 func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 	field.Differs(
 		"Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
@@ -183,8 +186,8 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 	}
 }
 
-// readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
-// spellings and returns the right field.
+// readConfiguration converts one configuration, which is either a contour.yaml or a custom resource. The two spell most keys differently.
+// So get takes a key's name in the file and its name in the resource, and returns the field that this configuration has.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
 	if get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() {
 		c.disablePermitInsecure = true

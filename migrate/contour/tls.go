@@ -14,9 +14,9 @@ import (
 // This file converts the TLS settings and the TCP proxies of Contour's HTTPProxies. A host is an HTTPProxy with a virtualhost (the
 // "root"), together with the HTTPProxies that it includes.
 //
-// A framework.Field is a position in an input object, such as spec.virtualhost.tls. Reading its value, for example with Text or Bool,
-// marks it as converted. Field.Differs adds a warning to the migration report. Field.FailClosed makes the affected routes fail closed, and
-// so does an access setting that is never read.
+// A framework.Field is a position in an input object, such as spec.virtualhost.tls. Reading its value, for example with Text or Bool, marks
+// it as converted. Field.Differs adds a warning to the migration report. Field.FailClosed makes the affected routes fail closed. The routes
+// also fail closed if the converter never reads a field that may restrict access.
 
 // parseKey parses "namespace/name", or a plain name in the given namespace.
 func parseKey(namespace, text string) snapshot.Key {
@@ -75,7 +75,8 @@ func (h *host) convertTLSListener() *framework.Listener {
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
 		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
 	}
-	// Client certificates cannot be converted for a tcpproxy. Leaving the field unread makes the host fail closed.
+	// Client certificates cannot be converted for a tcpproxy, whose listener has the protocol TLS. In that case the field stays unread, which
+	// makes the host fail closed.
 	if validation := tls.Get("clientValidation"); validation.Exists() && listener.Protocol == gatewayv1.HTTPSProtocolType {
 		h.verifyClients(validation)
 	}
@@ -110,7 +111,7 @@ func (h *host) verifyClients(validation framework.Field) {
 		mode = gatewayv1.AllowInsecureFallback
 	}
 	if ca := h.secret(validation.Get("caSecret")); ca.Name != "" {
-		h.gateway = h.VerifyingGateway(h.gateway, ca, mode)
+		h.gateway = h.VerifyingGateway(h.gateway, ca, mode) // creates a separate Gateway that verifies clients against this CA
 	}
 }
 
@@ -130,7 +131,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 	services := tcpProxy.Get("services").Items()
 	for _, service := range services {
 		backend := h.backend(service)
-		if protocol := service.Get("protocol"); protocol.Text() == "tls" {
+		if protocol := service.Get("protocol"); protocol.Text() == "tls" { // The connection to the backend uses TLS too.
 			if service.Get("validation").Exists() {
 				h.convertBackendProtocol(service, backend, "tls")
 			} else {
@@ -147,7 +148,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 }
 
 // followTCPIncludes follows the chain of includes from the root's tcpproxy, and returns the tcpproxy that lists Services.
-// It makes that HTTPProxy the source of the route, so that the route is created in the namespace of the Services.
+// It makes the HTTPProxy of that tcpproxy the source of the route, so that the route is created in the namespace of the Services.
 // If the chain is broken, the route fails closed, and the result is the last tcpproxy that was reached.
 func (h *host) followTCPIncludes(tlsRoute *framework.Route) framework.Field {
 	var visited []*framework.Object
@@ -171,7 +172,7 @@ func (h *host) followTCPIncludes(tlsRoute *framework.Route) framework.Field {
 			return tcpProxy
 		}
 		ignoreClass(child)       // Only the root's ingress class has an effect.
-		h.included[child] = true // so that it is not reported as an orphan
+		h.included[child] = true // Otherwise the report would list the child as an orphan, which no root includes.
 		current = child
 	}
 }

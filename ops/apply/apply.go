@@ -31,7 +31,7 @@ type Result struct {
 	// Changed is false if the manifest had that content already.
 	Changed bool `json:"changed"`
 	DryRun  bool `json:"dryRun,omitempty"`
-	// Served is false if the proxy has not confirmed the version in time. It is stored, and the daemon keeps trying.
+	// Served is false if the proxy has not confirmed the version in time. The version is stored anyway, and the daemon keeps trying.
 	Served bool `json:"served"`
 	// Diff is left out if nothing changed.
 	Diff *diffreport.Report `json:"diff,omitempty"`
@@ -90,7 +90,8 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 		return Result{}, err
 	}
 	defer s.changeLock.release()
-	// The exchange has the authenticated caller and the headers of the response. Only an Owner, such as root, may install plugins.
+	// The exchange is the current HTTP request and its response. It has the authenticated caller, and the headers of the response. Only a
+	// caller with the flag Owner, such as root, may install plugins.
 	exchange := api.ExchangeOf(ctx)
 	draft, err := prepare(manifeststore.Request{
 		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayChangePlugins: exchange.Caller.Owner,
@@ -144,12 +145,12 @@ func (s *Service) validateAndCommit(ctx context.Context, in changeInput, draft *
 func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
 	var found []string
 	for _, p := range report.Problems.New {
-		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) {
+		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) { // The prefix marks an object from `headgate apply`.
 			found = append(found, p.Line())
 		}
 	}
-	// An Ingress of another class causes no problem, but would be ignored silently. It is reported only if nothing else was found.
-	// built.ServedObjects lists the served objects, sorted.
+	// An Ingress of another class causes no problem, so headgate would ignore it silently. Detect it by its absence from built.ServedObjects,
+	// the sorted keys of the served objects. Report it only if nothing else was found, because another mistake could be why it is not served.
 	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {

@@ -60,8 +60,9 @@ type diffInput struct {
 type versionPage = api.Page[manifeststore.Version]
 
 // Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
-// A manifest is a named and versioned set of Kubernetes objects that the daemon stores in s.Manifests.
-// api.Read and api.Write each declare an endpoint by its operation ID, its route, its description and its handler.
+// A manifest is a named and versioned set of Kubernetes objects that the daemon stores in s.Manifests. api.Read and api.Write each declare
+// an endpoint by its operation ID, its route, its description and its handler. api.Read is for endpoints that change nothing, even if their
+// method is POST.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
 		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.",
@@ -86,7 +87,7 @@ func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, 
 	if err != nil {
 		return diffreport.Report{}, err
 	}
-	report, _, err := s.Compare(ctx, objects)
+	report, _, err := s.Compare(ctx, objects) // builds the configuration for these objects, and compares it with the current one
 	return report, err
 }
 
@@ -109,8 +110,8 @@ func (s *Service) history(_ context.Context, in historyInput) (versionPage, erro
 	return api.Paginate(in.Paging, list, searchText), err
 }
 
-// put creates or replaces a manifest. As in remove and rollback, the callback only prepares the change as a draft. applyChange then
-// validates and stores the draft, and waits until the proxy serves it.
+// put creates or replaces a manifest. The callback only prepares the change, as a draft. applyChange then validates and stores the draft,
+// and waits until the proxy serves it. remove and rollback work in the same way.
 func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
 		r.Plugin = in.Plugin
@@ -121,7 +122,7 @@ func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 	result, err := s.applyChange(ctx, in.changeInput, s.Manifests.Delete)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound && in.IgnoreNotFound {
-		// Report a completed deletion. Served means that the proxy is up to date.
+		// There was nothing to delete, so report success. Served means that the proxy is up to date.
 		return Result{Version: manifeststore.Version{Name: in.Name, Deleted: true}, DryRun: in.DryRun, Served: true}, nil
 	}
 	if err == nil && in.Purge && !in.DryRun {

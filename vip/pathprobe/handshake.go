@@ -29,7 +29,8 @@ type handshake struct {
 	syn             segment      // the SYN, which is the same for every attempt
 }
 
-// openHandshake prepares a handshake, but sends no SYN yet. The caller must close the handshake.
+// openHandshake prepares a handshake from this host's address path.Source to path.To, through the node path.Node. It sends no SYN yet. The
+// caller must close the handshake.
 func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 	link, err := netlink.LinkByName(path.Interface)
 	if err != nil {
@@ -114,8 +115,9 @@ func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (seg
 	}
 }
 
-// responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. The filter sees packets from their
-// IP header on. In IPv4 and IPv6, that header ends with the destination address, so one program can compare its last four bytes in both.
+// responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. It compares a packet's destination port,
+// and the last four bytes of its destination address. The filter sees packets from their IP header on. In both IPv4 and IPv6, that header
+// ends with the destination address, so the same program works for both.
 func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	ipHeaderBytes := uint32(ipv6HeaderBytes)
 	if to.Addr().Is4() {
@@ -134,8 +136,8 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	}
 }
 
-// reservePort opens a listening socket on a free port that discards all packets. The socket keeps other programs from using the port.
-// It also keeps the kernel from responding to the SYN-ACK with a reset, which would end the handshake.
+// reservePort opens a listening socket on a free port, and makes the socket discard all packets. The socket keeps other programs from using
+// the port. It also keeps the kernel from responding to the SYN-ACK with a reset, which would end the handshake.
 func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 	family := unix.AF_INET6
 	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: source.As16()}
@@ -210,7 +212,9 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 				return nil, fmt.Errorf("resolve %s: %w", node, err)
 			}
 		}
-		if entry.State&usableStates != 0 { // An old address is used while the kernel confirms it.
+		// entry has the state from before that resolution. If it has an address, use it, even while the kernel is still confirming it. Otherwise
+		// wait for the resolution, and read the table again.
+		if entry.State&usableStates != 0 {
 			return entry.HardwareAddr, nil
 		}
 		if !retry.Sleep(ctx, attemptTimeout) {

@@ -16,9 +16,9 @@ const (
 	tcpHeaderBytes  = 20
 	maxHeadersBytes = ipv6HeaderBytes + tcpHeaderBytes
 
-	// hopLimit is just enough to reach a pod, or a virtual machine inside that pod. A node that does not serve the address routes the
-	// probe back to a gateway host, which drops it because of the low limit. Otherwise that host would pass it to another node, whose
-	// response would hide the fault.
+	// hopLimit is just enough to reach a pod, or a virtual machine inside that pod. The limit is this low because a node that does not serve
+	// the address routes the probe back to a gateway host. The limit has run out by then, so that host drops the probe. With a higher limit,
+	// that host would forward the probe to another node, whose response would hide the fault of the first node.
 	hopLimit = 3
 
 	synFlag   = 0x02
@@ -103,18 +103,19 @@ func parseSegment(p []byte) (segment, bool) {
 	}, true
 }
 
-// unreachablePacket returns an ICMP error which tells the sender of a segment that it could not be delivered. Linux ends a half-open
-// connection only for some codes: "host unreachable" is one of them in IPv4, and "port unreachable" in IPv6.
-func unreachablePacket(source netip.Addr, about segment) []byte {
+// unreachablePacket returns an ICMP error from source, which tells the sender of a segment that the segment could not be delivered. The
+// error should end the sender's half-open connection, and Linux does that only for certain ICMP codes. So the code is "host unreachable" in
+// IPv4, and "port unreachable" in IPv6.
+func unreachablePacket(source netip.Addr, undelivered segment) []byte {
 	const (
 		// Each pair is an ICMP type and its code.
 		unreachable4, hostUnreachable4 = 3, 1
 		unreachable6, portUnreachable6 = 1, 4
 		icmpHeaderBytes                = 8
 	)
-	to := about.from.Addr()
+	to := undelivered.from.Addr()
 	// The ICMP header has the type, the code and the checksum, followed by four unused bytes. The undelivered packet comes after it.
-	icmp := append(make([]byte, icmpHeaderBytes), about.packet()...)
+	icmp := append(make([]byte, icmpHeaderBytes), undelivered.packet()...)
 	if to.Is4() {
 		icmp[0] = unreachable4
 		icmp[1] = hostUnreachable4
@@ -132,9 +133,9 @@ func ipPacket(from, to netip.Addr, protocol byte, payload []byte) []byte {
 	if from.Is6() {
 		header := make([]byte, 8) // the part before the addresses
 		header[0] = 6 << 4        // the version
-		header[6] = protocol
+		header[6] = protocol      // the field "next header"
 		header[7] = hopLimit
-		binary.BigEndian.PutUint16(header[4:], uint16(len(payload)))
+		binary.BigEndian.PutUint16(header[4:], uint16(len(payload))) // the field "payload length"
 		return slices.Concat(header, from.AsSlice(), to.AsSlice(), payload)
 	}
 	const dontFragment = 0x40
@@ -144,7 +145,7 @@ func ipPacket(from, to netip.Addr, protocol byte, payload []byte) []byte {
 	header[8] = hopLimit
 	header[9] = protocol
 	header = slices.Concat(header, from.AsSlice(), to.AsSlice())
-	binary.BigEndian.PutUint16(header[2:], uint16(len(header)+len(payload)))
+	binary.BigEndian.PutUint16(header[2:], uint16(len(header)+len(payload))) // the field "total length"
 	binary.BigEndian.PutUint16(header[10:], checksum(header))
 	return append(header, payload...)
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// A probe sends its packet up to attempts times, and waits attemptTimeout for each response. That is enough, because the node is on
-	// the same link.
+	// A probe sends its packet up to maxAttempts times, and waits attemptTimeout for each response. That is enough, because the node is on the
+	// same link.
 	maxAttempts, attemptTimeout = 3, 250 * time.Millisecond
 	// settleTime lets the node process an ICMP error before the next SYN, which may arrive on another of its CPUs.
 	settleTime     = 20 * time.Millisecond
@@ -56,12 +56,14 @@ func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 // Delivers reports whether a packet with the given source address gets to path.To. The source is usually a foreign address, such as
 // a client's, which an anti-spoofing filter on the path would drop.
 //
-// A response to such a packet would go to the foreign address, so Delivers uses a packet whose effect it can observe. It starts a
-// handshake from the host's own address. It then sends an ICMP error about the SYN-ACK from the foreign address, as any router may do.
-// If the error arrives, the server's kernel discards the handshake, and responds to a repeated SYN with a new sequence number. If the
-// error is lost, the server repeats its old SYN-ACK.
+// A response to such a packet would go to the foreign address, and not to this host. So Delivers uses a packet whose effect it can observe:
+//  1. It starts a handshake from the host's own address, and gets a SYN-ACK.
+//  2. From the foreign address, it sends an ICMP error about that SYN-ACK, as any router may do.
+//  3. It repeats its SYN. If the error has arrived, the server's kernel has discarded the handshake, and responds with a new sequence
+//     number. If the error was lost, the server repeats its old SYN-ACK.
 //
-// A server that uses SYN cookies always repeats its SYN-ACK. So trust a negative result only if Delivers succeeds for path.Source.
+// A server that uses SYN cookies always repeats its SYN-ACK. So trust a negative result only if Delivers succeeds with the host's own
+// address, path.Source, as the source.
 func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool, error) {
 	h, err := openHandshake(ctx, path)
 	if err != nil {
@@ -75,7 +77,8 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	if !answered || !first.isSynAck() {
 		return false, ErrNoHandshake
 	}
-	// This filter accepts only a SYN-ACK with a new sequence number. It also notes whether the server still responds at all.
+	// isNewSynAck accepts only a SYN-ACK with a new sequence number. As a side effect, it sets gotSynAckAgain for any SYN-ACK, which shows
+	// that the server still responds.
 	gotSynAckAgain := false
 	isNewSynAck := func(s segment) bool {
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
@@ -83,7 +86,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	}
 	for range maxAttempts {
 		sendErr := h.send(unreachablePacket(source, first))
-		retry.Sleep(ctx, settleTime)
+		retry.Sleep(ctx, settleTime) // If ctx ends, the next line returns its error.
 		if err := errors.Join(sendErr, ctx.Err()); err != nil {
 			return false, err
 		}
@@ -91,7 +94,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 			return gotNewSequence, err
 		}
 	}
-	// Silence proves nothing. Only a repeated old SYN-ACK shows that the error was lost.
+	// Silence proves nothing. Only a repeated old SYN-ACK shows that the ICMP error was lost.
 	if !gotSynAckAgain {
 		return false, ErrNoHandshake
 	}

@@ -70,6 +70,7 @@ func FindAcmeSh(settings config.AcmeSh) (Installation, error) {
 	return Installation{Program: program, Script: script}, nil
 }
 
+// Add creates the TXT record with the function PROVIDER_add of the provider's script, such as dns_cf_add.
 func (a *AcmeSh) Add(ctx context.Context, r Record) error {
 	return a.withLock(ctx, func() error {
 		home, err := os.MkdirTemp("", "headgate-acme.sh-")
@@ -81,6 +82,7 @@ func (a *AcmeSh) Add(ctx context.Context, r Record) error {
 	})
 }
 
+// Remove deletes the TXT record with the function PROVIDER_rm, and then deletes the record's home folder.
 func (a *AcmeSh) Remove(ctx context.Context, r Record) error {
 	stored, _ := a.homes.LoadAndDelete(r)
 	home, wasAdded := stored.(string)
@@ -112,7 +114,7 @@ func (a *AcmeSh) call(ctx context.Context, function string, r Record, home strin
 	if err != nil {
 		return fmt.Errorf("acme.dns.acmeSh.credentialsFile: %w", err)
 	}
-	if !plainName.MatchString(r.Name) { // the scripts put the name into sed programs and URLs
+	if !plainName.MatchString(r.Name) { // Special characters are unsafe, because the scripts put the name into sed programs and URLs.
 		return errors.New("the name has other characters than letters, digits, - and _")
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -150,7 +152,8 @@ func (o *limitedOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String leaves out a line that the limit has cut, because redact would not recognise half of a credential.
+// String returns the collected output. If the output was truncated, String drops the incomplete last line. That line could end with half of
+// a credential, which redact would not recognise and hide.
 func (o *limitedOutput) String() string {
 	if o.truncated {
 		return string(o.text[:bytes.LastIndexByte(o.text, '\n')+1])

@@ -65,8 +65,8 @@ func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
 	return c
 }
 
-// MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus adding and removing the record at up to two
-// locations.
+// MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus four changes. Those add and remove the record at
+// up to two locations.
 func MaxSolveTime(settings config.ACMEDNS) time.Duration {
 	return propagationTimeout(settings) + 4*changeTimeout
 }
@@ -117,6 +117,7 @@ func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 	return firstErr
 }
 
+// location describes where the record is, for an error message.
 func (r Record) location() string {
 	if r.Zone == "" {
 		return r.Name
@@ -166,7 +167,7 @@ func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 
 // remove removes a record. If ctx ends, the removal is cancelled only after cleanupGrace.
 func (c *Client) remove(ctx context.Context, record Record) error {
-	graceCtx, cancel := grace.After(ctx, cleanupGrace)
+	graceCtx, cancel := grace.After(ctx, cleanupGrace) // graceCtx ends cleanupGrace later than ctx.
 	defer cancel()
 	removeCtx, cancelTimeout := context.WithTimeout(graceCtx, 2*changeTimeout) // acme.sh may first have to wait for another script
 	defer cancelTimeout()

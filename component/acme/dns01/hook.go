@@ -42,9 +42,9 @@ func command(ctx context.Context, program string, args ...string) *exec.Cmd {
 		}
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// a negative PID addresses the process group
+	// A negative PID addresses the whole process group.
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = 5 * time.Second
+	cmd.WaitDelay = 5 * time.Second // Do not wait forever for a surviving child that keeps the output pipes open.
 	return cmd
 }
 

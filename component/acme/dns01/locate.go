@@ -14,11 +14,13 @@ import (
 // maxCNAMEChainLength limits the length of a CNAME chain.
 const maxCNAMEChainLength = 8
 
-// plainName matches the names that may be passed to a program or an API. The target of a CNAME can be any text.
+// plainName matches the DNS names that are safe to pass to a program or an API. Names must be checked, because the target of a CNAME can be
+// any text.
 var plainName = regexp.MustCompile(`^([a-z0-9_][a-z0-9_-]*\.)+$`)
 
 // locate finds where the TXT record of a DNS-01 challenge can be written so that the CA sees it at name. It returns the possible
-// locations as records without a value, best first. name is fully qualified, such as "_acme-challenge.shop.example.com.".
+// locations as records without a value, best first. name is fully qualified, such as "_acme-challenge.shop.example.com.". aliasesLeft is
+// the number of CNAME records that may still be followed.
 //
 // A CNAME at the name delegates the challenge, so the only location is its target. A CNAME that comes from a wildcard, such as
 // "*.example.com CNAME home.dyndns.test", gives two locations: the target, and the name itself, where a record overrides the wildcard.
@@ -33,7 +35,8 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	case aliasesLeft == 0:
 		return nil, fmt.Errorf("%s is behind more than %d CNAME records", name, maxCNAMEChainLength)
 	}
-	// The name has a CNAME, so follow it. An error here is fatal only if the CNAME does not come from a wildcard.
+	// The name has a CNAME, so follow it. Keep any error for the switch below: with a wildcard CNAME, the name itself is still a usable
+	// location.
 	var atTarget []Record
 	if plainName.MatchString(target) {
 		atTarget, err = l.locate(ctx, target, aliasesLeft-1)
@@ -47,11 +50,13 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	case err != nil:
 		return []Record{atName}, nil //nolint:nilerr // the wildcard's target is not needed
 	case atTarget[0].Zone == atName.Zone:
-		// Prefer the target. A record at _acme-challenge.shop.example.com makes the name shop.example.com exist, and a wildcard matches
-		// only names that do not exist (RFC 4592). The site would therefore be unreachable during the order.
+		// Both locations are in one zone, so prefer the target. The other location has a drawback: a record at _acme-challenge.shop.example.com
+		// makes the name shop.example.com exist, and a wildcard matches only names that do not exist (RFC 4592). The site would therefore be
+		// unreachable during the order.
 		return []Record{atTarget[0], atName}, nil
 	}
-	// Prefer the name itself, because the target's zone usually belongs to somebody else, such as a CDN or a dynamic DNS service.
+	// The target is in another zone, which usually belongs to somebody else, such as a CDN or a dynamic DNS service. So prefer the name
+	// itself.
 	return []Record{atName, atTarget[0]}, nil
 }
 

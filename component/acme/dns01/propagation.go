@@ -21,9 +21,9 @@ const (
 	maxMissedPolls = 2
 )
 
-// propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. RFC 2136 servers
-// and Cloudflare publish a record within seconds, so a longer wait would only delay hosts that cannot see the record. A provider
-// behind acme.sh or a hook may rebuild its zones only every ten minutes.
+// propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. A provider behind
+// acme.sh or a hook may rebuild its zones only every ten minutes, so it gets 15 minutes. RFC 2136 servers and Cloudflare publish a record
+// within seconds, so they get 3 minutes. A longer wait would only delay the edge hosts that cannot see the record at all.
 func propagationTimeout(settings config.ACMEDNS) time.Duration {
 	switch {
 	case settings.PropagationTimeout != 0:
@@ -38,7 +38,7 @@ func propagationTimeout(settings config.ACMEDNS) time.Duration {
 func (l lookup) waitForRecord(ctx context.Context, record Record, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	missedPolls := map[string]int{}
-	backoff := retry.Backoff{Initial: maxPollInterval / 32, Max: maxPollInterval}
+	backoff := retry.Backoff{Initial: maxPollInterval / 32, Max: maxPollInterval} // from about 150 ms, doubling up to 5 s
 	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
 		pollErr := l.poll(ctx, record, missedPolls)
 		if pollErr == nil || !time.Now().Before(deadline) {
@@ -56,7 +56,7 @@ func (l lookup) waitForRecord(ctx context.Context, record Record, timeout time.D
 type recordStatus int
 
 const (
-	noResponse recordStatus = iota // also a response from a server that is not authoritative for the zone
+	noResponse recordStatus = iota // includes a response without the record from a server that is not authoritative for the zone
 	absent
 	present
 )
@@ -90,7 +90,7 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 	if pollErr != nil || slices.Contains(statuses, present) {
 		return pollErr
 	}
-	// All name servers are being ignored, so fall back to the resolver.
+	// No name server is known, or all have missed maxMissedPolls polls and are ignored. So fall back to the resolver.
 	if response, err := l.query(ctx, record.Name, dns.TypeTXT); err == nil && containsTXT(response, record) {
 		return nil
 	}

@@ -17,8 +17,8 @@ import (
 const minLengthInWord = 4
 
 var (
-	percentEscape = regexp.MustCompile(`%[0-9A-F]{2}`)
-	tokenLike     = regexp.MustCompile(`[A-Za-z0-9+/_-]{8,}`)
+	percentEscape = regexp.MustCompile(`%[0-9A-F]{2}`)        // one escaped byte in a URL
+	tokenLike     = regexp.MustCompile(`[A-Za-z0-9+/_-]{8,}`) // a word of base64 characters, long enough to be a secret
 )
 
 // redact removes secrets from the output of a script that calls a DNS provider's API. Scripts print the API's response when they fail,
@@ -34,11 +34,11 @@ func redact(output string, credentials []Variable) string {
 			secrets = append(secrets, Variable{Name: v.Name, Value: form})
 		}
 	}
-	// The longest comes first, because one value may be the beginning of another.
+	// Sort the longest value first, because one value may be the beginning of another.
 	slices.SortStableFunc(secrets, func(a, b Variable) int { return cmp.Compare(len(b.Value), len(a.Value)) })
 
-	// Mark the bytes first and replace them afterwards. A short value such as 60 may occur inside a token, and replacing it at once
-	// would leave pieces that no rule recognises.
+	// Mark the secret bytes first, and replace them afterwards. A short secret such as 60 may occur inside a session token. Replacing it at
+	// once would split the token into pieces that mayBeSecret does not recognise.
 	labels := make([]string, len(output)) // the label of each byte of output, or "" if the byte is not secret
 	mark := func(start, end int, label string) {
 		for i := start; i < end; i++ {

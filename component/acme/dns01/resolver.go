@@ -58,13 +58,15 @@ func exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort) (*d
 		response, _, err = client.ExchangeContext(ctx, question, server.String())
 	}
 	if _, failed := errors.AsType[*net.OpError](err); failed {
-		return nil, fmt.Errorf("%s does not answer", server) // the original error has the local port, so it would differ each time
+		// The original error includes the local port, so its text would differ each time.
+		return nil, fmt.Errorf("%s does not answer", server)
 	} else if err == nil && response.Rcode != dns.RcodeSuccess && response.Rcode != dns.RcodeNameError {
 		return nil, fmt.Errorf("%s answers %s", server, dns.RcodeToString[response.Rcode])
 	}
 	return response, err
 }
 
+// ofType returns the records of the Go type T, such as *dns.CNAME.
 func ofType[T dns.RR](records []dns.RR) (found []T) {
 	for _, record := range records {
 		if typed, ok := record.(T); ok {

@@ -19,9 +19,9 @@ type Variable struct{ Name, Value string }
 // String keeps the value out of logs and errors.
 func (v Variable) String() string { return v.Name + "=[hidden]" }
 
-// File returns the path if the value names a file, as NSUPDATE_KEY=/etc/headgate/update.key does. It looks for the file below root. It
-// returns "" if the file does not exist, because the value may then be a password that begins with a slash, and callers print the
-// path.
+// File returns the value as a path if it names a file, as NSUPDATE_KEY=/etc/headgate/update.key does. It looks for the file below the
+// folder root. If there is no such file, File returns "". The value may then be a password that begins with a slash, which must not reach
+// the callers, because they print the path.
 func (v Variable) File(root string) string {
 	if !filepath.IsAbs(v.Value) {
 		return ""

@@ -25,8 +25,8 @@ type Record struct {
 	Issued Issued `json:"issued,omitzero"`
 	State  State  `json:"state,omitzero"`
 
-	leaf   *x509.Certificate
-	digest string
+	leaf   *x509.Certificate // the parsed first certificate of Issued.Chain, or nil
+	digest string            // the hash of the encoded record
 }
 
 // Issued is a certificate with its private key. For an account, it has only the key.
@@ -42,7 +42,7 @@ type Issued struct {
 	Key   Key    `json:"key"`
 }
 
-// Imported is Issued.CA of a certificate that another program has ordered. Issued.By is then the host that has imported it.
+// Imported is the value of Issued.CA for a certificate that another program has ordered. Issued.By is then the host that has imported it.
 const Imported = "an import"
 
 // Key is a private key. It prints as "[redacted]", so that it cannot leak into logs.
@@ -55,8 +55,9 @@ func (Key) GoString() string { return "[redacted]" }
 type State struct {
 	// The next three fields decide, in this sequence, which of two states wins a merge.
 
-	// CertificateNumber is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2
-	// was cut off and has recorded five failed orders. edge1's state wins, although edge2's has the higher Version.
+	// CertificateNumber is the Issued.Number of the certificate that the writing host had. It is compared first, so that a state which knows a
+	// newer certificate always wins. For example, edge1 gets a new certificate, while edge2 is cut off and records five failed orders. edge1's
+	// state wins, although edge2's has the higher Version.
 	CertificateNumber int64  `json:"after,omitempty"`
 	Version           int    `json:"version"` // increases with each edit
 	Writer            string `json:"writer"`  // the gateway host that wrote this state
@@ -91,7 +92,8 @@ type State struct {
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`
 	FailedWith  Circumstances `json:"failedWith,omitzero"`
-	// EarliestRetry is when the CA's limits allow another order. If the user fixes DNS or a setting, the backoff ends at this time.
+	// EarliestRetry is when the CA's limits allow another order. If the user fixes DNS or a setting, the order is retried at this time,
+	// without waiting for RetryAt.
 	EarliestRetry time.Time `json:"earliestRetry,omitzero"`
 	// ValidationsFullAt is when the CA's token bucket for failed validations of this name will be full again.
 	ValidationsFullAt time.Time `json:"validationsFullAt,omitzero"`

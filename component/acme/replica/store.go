@@ -42,7 +42,7 @@ func (s *Store) Load(log *slog.Logger) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	records, err := readAll(s.dir, func(path string) (*Record, error) {
-		r, err := statefile.Load(path, Parse)
+		r, err := statefile.Load(path, Parse) // renames a damaged file, and then returns no record
 		if err != nil {
 			log.Warn("a record of ACME is lost on this host", "err", err)
 		}
@@ -174,7 +174,8 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	return &next, nil
 }
 
-// put stores a record in memory and on disk. If the write fails, the record is still used, and RetryFailedWrites tries again.
+// put stores a record in memory and on disk. If the write fails, the record is still used, and RetryFailedWrites tries again. The caller
+// holds writeMu.
 func (s *Store) put(r *Record) {
 	if err := s.write(r); err != nil {
 		s.unsaved[r.Name] = true

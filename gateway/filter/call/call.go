@@ -24,14 +24,14 @@ import (
 // including the changes that the rule's earlier filters have made.
 type Call struct {
 	To Target `json:"to"`
-	// After is the number of the route's request header edits that apply before this call.
+	// After says how many of the route's request header edits are applied before this call. The later edits do not affect the call.
 	After int `json:"after"`
 	// Path is the rewritten path, or nil to use the client's path.
 	Path   *rewrite.Path `json:"path,omitzero"`
 	Callee claim.Callee  `json:"-"` // the backend before it is resolved
 }
 
-// Target is a resolved backend. For HTTP/1.1 without TLS, only Upstream is set.
+// Target is a resolved backend. For HTTP/1.1 without TLS, only Upstream is set. The tag show:"plain" marks a field that holds no secret.
 type Target struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Profile  string           `json:"profile,omitzero" show:"plain"` // names the nginx location that forwards the call
@@ -60,7 +60,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	if err != nil {
 		return err
 	}
-	settings := c.Callee.Settings
+	settings := c.Callee.Settings // the backend's settings; Proxying has its protocol, and Delivery its TLS settings
 	var protocol model.Protocol
 	if settings.Proxying != nil {
 		protocol = settings.Proxying.Protocol
@@ -146,6 +146,6 @@ func (c Call) Describe(name string) filter.Settings {
 		Add(name+".backendRef", string(c.To.Upstream), "").
 		AddComputed(name+" speaks", httpVersion).
 		AddComputed(name+" has BackendTLSPolicy", cmp.Or(c.To.TLS, "none")).
-		AddComputed(name+" follows header changes", filter.Number(c.After, "0")).
+		AddComputed(name+" follows header changes", filter.Number(c.After, "0")). // Number formats an integer, and returns "0" for zero
 		AddComputed(name+" gets path", c.Path.String())
 }

@@ -38,8 +38,8 @@ type Filter struct {
 
 // Entry is the clients block of one policy. At least one of Allow and Deny is set.
 type Entry struct {
-	filter.Origin // names the policy, in the field Policy
-	// Each List holds networks and countries.
+	filter.Origin // Its field Policy names the policy that this entry comes from.
+	// Allow and Deny each hold networks and countries.
 	Allow *List `json:"allow,omitzero"`
 	Deny  *List `json:"deny,omitzero"`
 }
@@ -48,9 +48,9 @@ type Entry struct {
 // is the block itself.
 func readBlock(b *filter.Block, spec *Spec) {
 	if spec.Allow == nil && spec.Deny == nil {
-		b.Refuse("", "the block is empty; write allow or deny")
+		b.Refuse("", "the block is empty; write allow or deny") // marks the whole policy as invalid
 	}
-	b.AdmitsAnonymous = spec.Allow == nil // a deny-list alone lets unknown clients in
+	b.AdmitsAnonymous = spec.Allow == nil // A deny-list alone lets unknown clients in, so it cannot substitute for a login.
 	b.Add(Filter{List: []Entry{{Origin: b.Origin, Allow: ReadList(b, ".allow", spec.Allow), Deny: ReadList(b, ".deny", spec.Deny)}}})
 }
 
@@ -73,8 +73,8 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 
 // MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Describe lists the entries for display, for example in `headgate diff`.

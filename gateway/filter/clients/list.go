@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// List is a set of clients, given by IP networks and countries. In the proxy, r:client_among tests a request against it.
-// Other policy blocks, such as allow, use it too.
+// List is a set of clients, given by IP networks and countries. In the proxy, the Lua method client_among tests a request against it. Other
+// policy blocks, such as allow, use it too. The tag show:"plain" marks the fields that hold no secret, and may be displayed.
 type List struct {
 	// All is set if the networks cover every address. Otherwise Addresses is the name under which the networks are pushed
 	// to the proxy, or "" if there are none.
@@ -58,12 +58,13 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 	slices.Sort(countries)
 	list := &List{Countries: strings.Join(slices.Compact(countries), " "), Summary: Summary(networkTexts), Setting: b.Setting(field)}
 	if networks != nil {
-		list.Networks = model.NewIPAllowList(networks, nil)
-		list.All = list.Networks == nil // NewIPAllowList returns nil if every address is included
+		list.Networks = model.NewIPAllowList(networks, nil) // nil: no networks are excluded
+		list.All = list.Networks == nil                     // NewIPAllowList returns nil if every address is included
 	}
 	return list
 }
 
+// adviceOn says what to write in place of an invalid entry.
 func adviceOn(entry string) string {
 	switch upper := strings.ToUpper(entry); {
 	case upper == "UK":
@@ -110,7 +111,7 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l == nil {
 		return s
 	}
-	networksID := l.Addresses
+	networksID := l.Addresses // This name is derived from a hash of the networks.
 	if l.All {
 		networksID = "all " + networksID
 	}

@@ -30,13 +30,14 @@ func (Spec) Doc() string {
 		"the configuration or a policy further out has turned on."
 }
 
-// Filter carries the setting to Fit. It is never pushed to the proxy.
+// Filter holds the parsed block until its method Fit applies the setting to a route. It is never pushed to the proxy.
 type Filter struct {
 	On bool `json:"-"`
 }
 
 func (Filter) Kind() string { return "compress" }
 
+// Describe lists the filter's setting for display.
 func (f Filter) Describe() filter.Settings {
 	const noDefault = ""
 	return filter.Settings{}.Add("compress", strconv.FormatBool(f.On), noDefault)
@@ -45,12 +46,15 @@ func (f Filter) Describe() filter.Settings {
 // Below this size, gzip's header and the chunked encoding cost more bytes than the compression saves.
 const minBytes = 256
 
-// Fit turns compression on or off in the route's profile. Values that an nginx snippet annotation has set take precedence.
-// It is called for each route that uses the policy. The result is the filter to run in Lua, which is always nil here.
+// Fit turns compression on or off in the route's profile. It is called for each route that uses the policy. The result is the filter to run
+// in Lua, which is always nil here.
+//
+// Values that an nginx snippet annotation has set take precedence, so Fit only fills in settings that are still zero. It leaves gRPC routes
+// unchanged, and also routes that respond without a backend, such as redirects.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	profile := &env.Route.Profile
 	tuning := &profile.Tuning
-	setBySnippet := tuning.Gzip != 0 // 0 means neither on nor off.
+	setBySnippet := tuning.Gzip != 0 // Gzip is 0 until it is set to ToggleOn or ToggleOff.
 	if setBySnippet || env.Path.GRPC || env.Route.RespondsItself() {
 		return nil, nil
 	}
@@ -58,7 +62,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		tuning.Gzip = model.ToggleOn
 		tuning.GzipVary = cmp.Or(tuning.GzipVary, model.ToggleOn)
 		tuning.GzipMinBytes = cmp.Or(tuning.GzipMinBytes, minBytes)
-		// The arguments of gzip_types and gzip_proxied are stored as bit sets over the lists of all supported arguments ("words").
+		// The profile stores the arguments of gzip_types and gzip_proxied as bit sets. GzipTypeWords and GzipProxiedWords list all supported
+		// arguments ("words"), and each word has one bit.
 		tuning.GzipTypes = cmp.Or(tuning.GzipTypes, setOf(model.GzipTypeWords(), isCompressible))
 		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
 	} else {

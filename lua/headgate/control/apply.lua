@@ -113,7 +113,7 @@ operations[record.BODY] = function(self, key, value)
         end
         return true
     end
-    if self.committed or not find(key, HASH_PATTERN) then
+    if self.committed or not find(key, HASH_PATTERN) then -- bodies must come before the commit, which is the REVISION record
         return nil, INVALID_RECORD, "a body after the commit, or one whose key is not a hash"
     end
     -- The value is a span: a reference to bytes within the records. They are copied into the dict without becoming a Lua string.
@@ -175,7 +175,7 @@ operations[record.DELETE] = function(self, key)
     adjust_checksum_for_pointer(self, REMOVED, key, self.dict:get(key))
     self.dict:delete(key)
     preload_list.remove(self.meta, key)
-    self.meta:incr("deletes", 1, 0) -- tells the workers to evict deleted objects from their caches (state.lua)
+    self.meta:incr("deletes", 1, 0) -- a change of this counter tells the workers to evict deleted objects from their caches (state.lua)
     return true
 end
 

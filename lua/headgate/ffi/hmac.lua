@@ -7,12 +7,13 @@ local new_array = require "headgate.ffi.array" -- like ffi.new for an array of v
 
 local _M = {}
 
+-- pcall tolerates an earlier declaration of these OpenSSL functions by another module.
 pcall(ffi.cdef, "int SHA1_Init(void *state);")
 pcall(ffi.cdef, "int SHA1_Update(void *state, const void *text, size_t length);")
 pcall(ffi.cdef, "int SHA1_Final(unsigned char *digest, void *state);")
 
 local BLOCK_BYTES, DIGEST_BYTES = 64, 20
--- Room for a SHA_CTX, which has 96 bytes and no pointers, so that it can be copied as plain bytes.
+-- STATE is a 128-byte buffer for OpenSSL's SHA_CTX. A SHA_CTX has 96 bytes and no pointers, so it can be copied as plain bytes.
 local STATE, STATE_BYTES = ffi.typeof("uint64_t[16]"), 128
 local SELF_TEST_MESSAGE = ("probe"):rep(30)
 
@@ -27,7 +28,8 @@ local function hash_padded_key(crypto, key, pad)
     return state
 end
 
--- Precompute the two states that depend only on the key. Each signature then starts from copies of them.
+-- Return a function that signs a text. An HMAC is SHA1(outer padded key, SHA1(inner padded key, text)). The padded keys never change, so
+-- they are hashed once here, and each signature starts from copies of the two resulting states.
 local function new_signer(crypto, key)
     local inner, outer = hash_padded_key(crypto, key, 0x36), hash_padded_key(crypto, key, 0x5c)
     local state, digest = STATE(), new_array("unsigned char[?]", DIGEST_BYTES)

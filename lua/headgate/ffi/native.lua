@@ -44,7 +44,8 @@ const char *lua_tolstring(void *state, int index, size_t *length);
 ]])
 
 --- Return a function that lazily loads code into a new Lua state. The code is copied as bytecode, so it cannot have upvalues.
--- @tparam function define define(declarations, address) runs in the new state, and fills the struct at that address
+-- @tparam function define is called in the new state as define(declarations, address). declarations is the text for ffi.cdef. define must
+-- fill the struct at `address` with its function pointers.
 -- @tparam string structure the name of that struct in INTERFACE
 -- @tparam function ... further functions, which are also copied and are passed to define as extra arguments
 -- @treturn function returns the filled struct. The first call creates the state, which lives as long as the worker.

@@ -10,8 +10,8 @@ local band, cast = bit.band, ffi.cast
 local _M = {}
 
 local REQUEST, NUMBER = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
--- Bits in the flags of ngx_peer_connection_t. The offset of the flags depends on the nginx version. We recognize them
--- because their log_error bits always hold NGX_ERROR_ERR, and because their value is too small to be a pointer.
+-- These are bits in the flags word of ngx_peer_connection_t. The offset of that word depends on the nginx version, so it has to be
+-- recognized by its content: its two log_error bits always hold NGX_ERROR_ERR, and its value is too small to be a pointer.
 local CACHED = 0x01
 local LOG_ERROR_MASK = 0x30
 local ERROR_ERR = 0x10
@@ -24,7 +24,8 @@ function _M.used_keepalive()
     if not fits.upstream or r.upstream == nil then
         return nil
     end
-    -- `rest` holds the last words of ngx_peer_connection_t. Its log pointer is the first or the second, depending on the version.
+    -- `rest` holds the last words of ngx_peer_connection_t. Depending on the nginx version, the field `log` is rest[0] or rest[1]. Find it
+    -- by its value, which is the same pointer as the client connection's log.
     local rest, log = r.upstream.peer.rest, r.connection.log
     local log_index
     if rest[0] == log then
@@ -34,7 +35,8 @@ function _M.used_keepalive()
     else
         return nil
     end
-    -- The flags are one word after the log, or three words in newer versions, which insert the fields hint and sid.
+    -- The flags are one word after the log. Newer versions insert the fields hint and sid, so the flags are three words after it. Try both
+    -- positions.
     for word = log_index + 1, log_index + 3, 2 do
         local flags = tonumber(cast(NUMBER, rest[word]))
         if flags < SMALLEST_POINTER and band(flags, LOG_ERROR_MASK) == ERROR_ERR then

@@ -3,7 +3,7 @@
 --
 -- The file has these sections, in which a word is a 32-bit number. The Go package geoip describes the format in full.
 --
---   header        the magic, the number of IPv4 ranges, the number of IPv6 ranges, and a hash of the content
+--   header        the magic string "HGC1", the number of IPv4 ranges, the number of IPv6 ranges, and a hash of the content
 --   IPv4 starts   the first address of each range, sorted, with one word for each address
 --   IPv6 starts   the same, with four words for each address
 --   codes         a two-letter country code for each IPv4 range, and then for each IPv6 range
@@ -34,8 +34,9 @@ int headgate_descriptor(void *) asm("fileno");
 local WORD_POINTER, BYTE_POINTER = ffi.typeof("const uint32_t *"), ffi.typeof("const uint8_t *")
 
 --- Map the file into memory.
--- @treturn table|nil nil if the file is invalid. Indexing the result with the length of a binary address gives the ranges of that
---   address family.
+-- @tparam string header the first HEADER_BYTES of the file
+-- @treturn table|nil nil if the file is invalid. The result has the IPv4 ranges under the key 4, and the IPv6 ranges under the key 16, so
+-- that the length of a binary address selects its family.
 local function map_table(file, header)
     local size = file:seek("end")
     if #header < HEADER_BYTES or header:sub(1, #MAGIC) ~= MAGIC then
@@ -88,7 +89,7 @@ local function find_country(family, address)
     local low, high = 0, family.range_count - 1
     local first_word = word_at(address, 0)
     while low < high do
-        local middle = floor((low + high + 1) / 2)
+        local middle = floor((low + high + 1) / 2) -- rounds up, so that `low = middle` always makes progress
         if starts_after(family, middle, first_word, address) then
             high = middle - 1
         else

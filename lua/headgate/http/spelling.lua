@@ -16,7 +16,7 @@ local _M = {}
 
 -- Characters whose meaning changes when they are encoded. "#", "%" and "?" are left out, because nginx encodes them again by itself.
 local RESERVED = "[!$&'()*+,/:;=@%[%]]"
--- Stands for an encoded "/" while a regex runs. nginx refuses paths with this byte.
+-- Stands for an encoded "/" while a regex runs. It cannot be confused with a real character, because nginx refuses paths with this byte.
 local ENCODED_SLASH = "\0"
 
 --- Percent-encode the characters that are not allowed in a URL path.
@@ -25,7 +25,7 @@ local function escape(text)
 end
 _M.escape = escape
 
-local IS_RESERVED = {}
+local IS_RESERVED = {} -- RESERVED as a lookup table, by byte value
 for code = 0, 255 do
     IS_RESERVED[code] = find(char(code), RESERVED) ~= nil
 end
@@ -96,7 +96,8 @@ end
 
 --- Return the regex groups that the rewrite uses, in the client's original encoding.
 -- @tparam table parts the rewrite as literals and group numbers; "/api/$1" is { "/api/", 1 }
--- @treturn table|nil nil if the regex matches only when "%2F" is treated as a slash, as "/a/b" does for "/a%2Fb"
+-- @treturn table|nil the text of each group, by its number. The result is nil if the regex matches only when "%2F" is treated as a slash,
+-- as "/a/b" does for "/a%2Fb".
 local function encoded_groups(parts, pattern, decoded_path, spellings, re_find)
     if not re_find(decoded_path, pattern, rewrite.REGEX_OPTIONS) then
         return nil

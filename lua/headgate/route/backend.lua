@@ -15,8 +15,9 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
---- Report whether the connection to the endpoint must be closed after this request. That is the case if the upstream limits its
--- connections, and this worker would otherwise keep more than its share open.
+--- Report whether the connection to the endpoint must be closed after this request. That is the case if the upstream limits the connections
+-- of each endpoint, and this worker would otherwise keep more than its share open. `runtime` is the upstream's live state, with its limits
+-- and counters.
 local function is_single_use(runtime)
     return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
 end
@@ -26,7 +27,8 @@ local BODY_RETRY_AFTER = 5
 -- Passed to peers:finished() in place of an HTTP status, when the call only has to release a concurrency slot.
 local NO_STATUS = 0
 
---- Return a per-request copy of the route for a body of unknown length. Its policy passes the body size limit to the balancer.
+--- Return a per-request copy of the route for a body of unknown length. route.policy is a string with the route's settings for the
+-- balancer. The copy adds the body size limit to that string.
 local function for_unknown_length(route)
     local policy = with_body_limit(route.policy, route.maxBody)
     return setmetatable({ policy = policy }, { __index = route })
@@ -64,8 +66,8 @@ function _M.new(context, deps)
     local rewrite_target = deps.rewrite_target
     local peers = deps.peers
     local bodies = deps.bodies
-    local uploads = context.uploads
-    local dispatch = new_dispatch(context)
+    local uploads = context.uploads -- decides whether a request body is streamed or buffered; may be nil
+    local dispatch = new_dispatch(context) -- the last step: hands the request to nginx's proxy module
     local self = {}
 
     --- Add a hop to the CDN-Loop header. A backend outside the cluster might send the request back to this gateway.
@@ -86,7 +88,7 @@ function _M.new(context, deps)
     -- @return the value for the Retry-After header of a rejected request
     local function wait_for_admission(upstream)
         if peers.any_counted then -- false as long as no upstream counts its requests in progress
-            peers:finished(handover.upstream() or "", NO_STATUS, get)
+            peers:finished(handover.upstream() or "", NO_STATUS, get) -- releases the slot that $headgate_peer records, if any
             var.headgate_peer = ""
         end
         local has_concurrency_limit = upstream.runtime.has_concurrency_limit
@@ -103,7 +105,7 @@ function _M.new(context, deps)
     --- Register a cleanup that releases the concurrency slot if the request ends before it is dispatched, which happens when the path
     -- rewrite fails. Normally the log phase releases the slot, but it only knows the upstream of a dispatched request.
     local function release_unless_dispatched(upstream_id)
-        peers.defer(function()
+        peers.defer(function() -- runs when the request ends
             if not handover.upstream() and get("headgate_peer") == ADMITTED then
                 peers:finished(upstream_id, NO_STATUS, get)
                 var.headgate_peer = ""
@@ -159,8 +161,9 @@ function _M.new(context, deps)
             end
         end
         if not upstream then
+            -- A filter, such as the circuit breaker, may have given its own failure reason.
             return send_error(503, r and r.no_backend_reason or "route-closed", nil, r)
-        elseif upstream.count == 0 then
+        elseif upstream.count == 0 then -- `count` is the number of endpoints
             local rejected = reject_unavailable(r, "no-endpoints")
             if rejected then
                 return
@@ -174,11 +177,12 @@ function _M.new(context, deps)
                 return
             end
         end
-        local is_looping = upstream.outside and not add_cdn_loop_hop()
+        local is_looping = upstream.outside and not add_cdn_loop_hop() -- `outside` marks a backend outside the cluster
         if is_looping then
             return send_error(508, "loop-detected", nil, r)
         end
-        -- A location that buffers bodies may have a twin that streams them. For a request with filters, that choice was made earlier.
+        -- An nginx location that buffers bodies may have a copy that streams them. streaming_location names that copy, if this request uses
+        -- it. For a request with filters, guarded.lua has already made that choice.
         local streaming_location = r and r.location_copy
         if body_bytes ~= 0 then
             if uploads and not r then
@@ -198,7 +202,7 @@ function _M.new(context, deps)
                 end
             end
         end
-        if peers and not (r and r.cache_only) then
+        if peers and not (r and r.cache_only) then -- A request that only the cache may serve needs no concurrency slot.
             local ok, retry_after = wait_for_admission(upstream)
             local rejected = not ok and reject_unavailable(r, "backend-busy", retry_after)
             if rejected then
@@ -208,7 +212,7 @@ function _M.new(context, deps)
             end
         end
 
-        -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
+        -- Prepare the path and the headers for the backend. For a request with filters, guarded.lua and filters.lua prepare the headers.
         local snippet_has_set_path = r and r.keeps_path
         local target -- the path and query for the backend; nil lets nginx build them
         if route.rewrite and not snippet_has_set_path then
@@ -225,9 +229,10 @@ function _M.new(context, deps)
             local cleared_by_nginx = not may_be_behind_proxy and not profiles_keeping_client_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
-            write_head(not sends_connection_close and has_plain_headers)
+            write_head(not sends_connection_close and has_plain_headers) -- "Connection: close" also needs special handling
         end
-        -- Count a protocol upgrade, such as a WebSocket. Skip it if a restarted request has been dispatched before.
+        -- Count a protocol upgrade, such as a WebSocket, in the metrics. A request with plain headers cannot be one. A restarted request
+        -- that has been dispatched before has already been counted.
         if metrics and not has_plain_headers and not handover.upstream() then
             metrics:track_upgrade()
         end
@@ -236,9 +241,10 @@ function _M.new(context, deps)
         end
         local policy = route.policy -- the settings for the balancer, such as timeouts, encoded as a string
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
-        local is_gateway_api_route = host.listener
+        local is_gateway_api_route = host.listener -- only the hosts of a Gateway have a listener
         if is_gateway_api_route then
-            -- If the user has set a timeout, only event streams are extended. Otherwise, all responses without a Content-Length are.
+            -- If the user has set a timeout (fixedTimeout), only event streams get the longer timeout. Otherwise, all responses without a
+            -- Content-Length get it.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
             if is_upgrade then -- The prefix tells the balancer to use the timeouts for tunnels.

@@ -5,13 +5,15 @@ local match = string.match
 
 local _M = {}
 
---- @tparam string|nil class nil for the shared addresses
+--- Return the suffix for the hosts of a class.
+-- @tparam string|nil class nil for the hosts on the shared addresses, whose suffix is ""
 -- @treturn string the suffix that turns a hostname into a host ID, such as "/@internal"
 function _M.suffix(class)
     return class and "/@" .. class or ""
 end
 
---- @treturn string|nil the class in the ID of a host
+--- Return the class in a host ID, such as "internal" for "shop.example/@internal".
+-- @treturn string|nil nil if the ID has no class
 function _M.of(id)
     return match(id, "/@(.*)$")
 end

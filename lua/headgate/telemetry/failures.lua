@@ -20,7 +20,7 @@ local LONG_WAIT_SECONDS = 1
 -- nginx's internal codes.
 local REASON_BY_STATUS = {
     [0] = "client-closed",
-    [403] = "firewall-denied",
+    [403] = "firewall-denied", -- the web application firewall
     [404] = "no-route",
     [408] = "client-timeout",
     [413] = "body-too-large",
@@ -34,7 +34,7 @@ local REASON_BY_STATUS = {
     [501] = "bad-request",
     [505] = "bad-request",
 }
-local FROM_CACHE = { HIT = true, STALE = true, UPDATING = true, REVALIDATED = true }
+local FROM_CACHE = { HIT = true, STALE = true, UPDATING = true, REVALIDATED = true } -- $upstream_cache_status of a cached response
 
 --- Split one of nginx's lists that have a value for each try, such as "502, 504 : 200".
 local function split(list)
@@ -81,9 +81,9 @@ local function last_try(get)
     end
 
     local responded = number_for_try("upstream_header_time") ~= nil
-    -- If an endpoint responds with a status that triggers a retry, such as 503, nginx records no header time. The try has then received
-    -- bytes, but so has a try with a broken response. The status tells the two apart, because nginx gives a broken try 502 or 504.
-    -- After a denied retry, any received bytes count as a response.
+    -- A try without a header time may still have received a response. If an endpoint responds with a status that triggers a retry, such as
+    -- 503, nginx records no header time. Such a try has received bytes, but so has a try with a broken response. The status tells the two
+    -- apart, because nginx gives a broken try 502 or 504. After a denied retry, any received bytes count as a response.
     if not responded and bytes_received > 0 then
         local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504
         responded = retry_denied or status_is_from_endpoint
@@ -100,6 +100,7 @@ local function last_try(get)
     }
 end
 
+--- Return the reason for an error status that the application itself has sent.
 local function application_reason(status)
     if status == 400 then
         return "application-400"
@@ -107,7 +108,8 @@ local function application_reason(status)
     return status >= 500 and "application-5xx" or "application-4xx"
 end
 
---- @tparam table deps
+--- Create the functions that determine a request's failure reason.
+-- @tparam table deps
 --   ngx                nginx's table
 --   get                reads an nginx variable (ffi/variable.lua)
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
@@ -176,6 +178,7 @@ function _M.new(deps)
         return status == CLIENT_CLOSED and "client-closed" or "fixed-response"
     end
 
+    --- Find the reason of an error that nginx has generated itself.
     local function nginx_reason(status)
         if status == 400 and outcome.request_buffer_is_full() then
             return "request-header-too-large"
@@ -184,7 +187,8 @@ function _M.new(deps)
         return REASON_BY_STATUS[status] or fallback
     end
 
-    --- @treturn string|nil nil if the request has not failed after all
+    --- Infer the reason from the status that the client got, and from the last try, which is nil if the request was not proxied.
+    -- @treturn string|nil nil if the request has not failed after all
     local function infer_reason(status, try)
         if FROM_CACHE[get("upstream_cache_status") or ""] then
             return status >= 400 and application_reason(status) or nil

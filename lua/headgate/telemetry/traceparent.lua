@@ -54,7 +54,7 @@ function _M.valid(header)
         version_ok = #header == HEADER_BYTES
     else
         local is_ff = pointer[0] == LOWER_F and pointer[1] == LOWER_F
-        local flags_are_terminated = #header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH
+        local flags_are_terminated = #header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH -- a dash begins an additional field
         version_ok = C.strspn(pointer, HEX) == 2 and not is_ff and flags_are_terminated
     end
     if not version_ok or not is_id(pointer + TRACE_ID_OFFSET, TRACE_ID_DIGITS) or not is_id(pointer + SPAN_ID_OFFSET, SPAN_ID_DIGITS) then
@@ -67,7 +67,7 @@ end
 local function flags(header)
     -- Both defined flags are in the last hex digit.
     local character = byte(header, HEADER_BYTES)
-    local value = character <= NINE and character - ZERO or character - LOWER_A + 10
+    local value = character <= NINE and character - ZERO or character - LOWER_A + 10 -- "0" to "f" become 0 to 15
     local defined_flags = band(value, FLAG_SAMPLED + FLAG_RANDOM_TRACE_ID)
     return defined_flags
 end
@@ -77,7 +77,7 @@ function _M.sampled(header)
 end
 
 --- Convert the low four bits of each of the eight bytes in n to an ASCII hex digit. Each operation works on all eight bytes at once,
--- which saves a loop. The comments follow two of the bytes, 0x53 and 0x7b.
+-- which saves a loop. The trailing comments trace an example with two bytes, 0x53 and 0x7b.
 local function to_hex_digits(n)
     local values = band(n, 0x0f0f0f0f0f0f0f0fULL) -- 3 and 11
     -- The values 10 to 15 become letters. Only they reach 16 when 6 is added, which sets bit 4.

@@ -7,15 +7,16 @@ local metrics = require "headgate.telemetry.metrics"
 local outbox = require "headgate.telemetry.outbox"
 
 -- The positions of the counters in an entry, the array in which metrics.lua counts the traffic of one route.
--- RECEIVED and SENT count bytes. The buckets of the duration histogram follow DURATION.
+-- RECEIVED and SENT count bytes. The buckets of the duration histogram are at the positions DURATION + 1 to DURATION + BUCKETS.
 local RECEIVED, SENT, DURATION = metrics.RECEIVED_SLOT, metrics.SENT_SLOT, metrics.DURATION_SLOT
 local BUCKETS = metrics.BUCKETS
--- A "code" packs a status and a method into one number: status * RADIX + the method's index. So codes are ordered by status.
+-- A "code" packs a status and a method into one number: status * CODES_PER_STATUS + the method's index. So codes are ordered by status.
 local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * metrics.CODES_PER_STATUS, 500 * metrics.CODES_PER_STATUS
 
 local _M = {}
 
--- The binary record of one route. In the queue, it is followed by the label that identifies the route.
+-- The binary record of one route. In the queue to the daemon, each record is followed by the label that identifies the route, which is
+-- label_bytes long. client_errors counts 4xx responses, and errors counts 5xx responses.
 pcall(ffi.cdef, [[
 typedef struct {
     uint32_t second, label_bytes;
@@ -29,10 +30,11 @@ local RECORD_BYTES = ffi.sizeof("headgate_traffic")
 local MIN_FREE_BYTES = 4 * 1024 * 1024
 local MERGED_LABEL = "\1" -- marks that merged record for the daemon
 
---- @tparam table deps
+--- Create the collector to which metrics.lua passes the counts of each flush.
+-- @tparam table deps
 --   dict: the queue to the daemon (outbox.lua)
 --   now: returns the wall-clock time
--- @treturn table call its functions in this order, without yielding in between:
+-- @treturn table call its functions in this order, without yielding in between. Repeat code() and route() for each route.
 --   begin()
 --   code(code, n): adds n requests with this code to the current route
 --   route(entry): adds the route's bytes and durations, and moves on to the next route
@@ -76,7 +78,7 @@ function _M.new(deps)
     end
 
     function self.send()
-        -- The record still has counts only if the routes were merged.
+        -- If the routes were merged, route() has appended nothing, and `record` holds their sum. Otherwise `record` is empty.
         if record.requests > 0 then
             append_record(MERGED_LABEL)
         end

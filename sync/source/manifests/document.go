@@ -38,13 +38,14 @@ type syntaxError struct {
 
 func (e *syntaxError) Error() string { return e.text }
 
-// parseDocuments splits a YAML or JSON file into documents. The error, if any, is the first *syntaxError. In that case nothing in the
-// file may be served, because a mistake in one document can swallow the separator of the next. The result then still has the valid
+// parseDocuments splits a YAML or JSON file into documents. The error, if any, is the first *syntaxError. After an error, nothing in the
+// file may be served, because a mistake in one document can swallow the separator of the next. Even then, the result has the valid
 // documents, and salvaged versions of the others.
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
 	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
-		// The encoding is broken. Remove zero bytes, as in UTF-16 text, so that the rest can still be salvaged.
+		// The encoding is broken. If the text is UTF-16, its ASCII characters alternate with zero bytes. Remove those bytes, so that the text can
+		// still be salvaged.
 		salvaged, _ := yamlDocuments(bytes.ReplaceAll(content, []byte{0}, nil))
 		return salvaged, notYAML(encodingErr, rawDocument{})
 	}
@@ -90,7 +91,8 @@ func looksLikeJSON(content []byte) bool {
 	return ok && bytes.HasPrefix(bytes.TrimSpace(inner), []byte(`"`))
 }
 
-// meantAsJSON guesses the intended format of an invalid file. A file with a YAML name may hold JSON, but then has no document markers.
+// meantAsJSON guesses whether an invalid file was meant to be JSON. That is so if its name ends in .json. It is also so for a file such as
+// app.yaml, if it has neither document markers ("---") nor other syntax that only YAML has.
 func meantAsJSON(name string, content []byte) bool {
 	if filepath.Ext(name) == ".json" {
 		return true
@@ -104,7 +106,7 @@ var onlyYAML = regexp.MustCompile(`(?m)^\s*(?:[A-Za-z][\w./-]*\s*:|#)`)
 // rawDocument is the unparsed text between two document markers.
 type rawDocument struct {
 	text        []byte
-	linesBefore int
+	linesBefore int // the number of lines of the file that precede text
 }
 
 // lines splits text at the same line breaks as the YAML libraries, which include NEL, LS and PS (YAML 1.1 section 5.4).
@@ -149,7 +151,8 @@ func splitDocuments(content []byte) []rawDocument {
 			text = append([]byte("   "), afterMarker...)
 			linesBefore = line
 		case raw[0] == '%' && versionDirective.Match(raw):
-			// "%YAML 1.2" comes before the "---" of its document, so it would end up in the previous one. An empty line keeps the line numbers.
+			// "%YAML 1.2" comes before the "---" of its document, so it would end up in the previous document. Replace it with an empty line, which
+			// preserves the line numbers.
 			text = append(text, '\n')
 		default:
 			text = append(text, raw...)
@@ -210,7 +213,7 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	if !errors.Is(err, io.EOF) { // EOF means success: the text holds at most one value.
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
-	if len(tree.Content) == 0 {
+	if len(tree.Content) == 0 { // tree is the document node, whose only child is the top-level value.
 		return nil, nil
 	}
 	if bytes.Contains(part.text, []byte(noBreakSpace)) {
@@ -243,11 +246,13 @@ func findNoBreakSpace(node *yaml.Node) *yaml.Node {
 	return nil
 }
 
+// tooLarge returns the error for something that exceeds maxObjectBytes. what is the subject of the message, such as "the document".
 func tooLarge(line int, what string) *syntaxError {
 	const maxMiB = maxObjectBytes >> 20
 	return &syntaxError{line: line, text: fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxMiB)}
 }
 
+// notYAML converts an error whose line counts from the start of part into an error with the line in the file.
 func notYAML(err *textfile.Error, part rawDocument) *syntaxError {
 	return &syntaxError{line: part.linesBefore + err.Line, text: "this is not YAML: " + err.Reason}
 }

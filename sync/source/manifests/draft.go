@@ -53,7 +53,8 @@ func (s draftSet) add(d *draft) {
 	s[d.renamed.id] = d.renamed
 }
 
-// draftRole says how a kind fails closed while its manifest is invalid.
+// draftRole says how a kind fails closed while its manifest is invalid. The last good version is the object as it was before the invalid
+// edit.
 type draftRole uint8
 
 const (
@@ -82,7 +83,7 @@ func roleOf(kind string) draftRole {
 	case backendTLSPolicyKind:
 		return roleBackendTLS
 	}
-	// The kinds of other products have a dot in their name. Checking that first avoids a lookup for every EndpointSlice.
+	// The kinds of other products are registered as KIND.GROUP. Checking for the dot first avoids a lookup for every EndpointSlice.
 	if strings.Contains(kind, ".") {
 		if k, _ := snapshot.KindNamed(kind); k.Foreign() {
 			return roleForeignPolicy
@@ -127,7 +128,7 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	meta.Namespace = strings.ToLower(cmp.Or(meta.Namespace, "default"))
 	meta.Name = strings.ToLower(meta.Name)
 	if len(validation.IsDNS1123Subdomain(meta.Name)) > 0 {
-		meta.Name = fmt.Sprintf("unnamed-%.4x", checksumOf(d).content)
+		meta.Name = fmt.Sprintf("unnamed-%.4x", checksumOf(d).content) // the first four bytes of the document's hash
 	}
 	unknownNamespace := len(validation.IsDNS1123Label(meta.Namespace)) > 0
 	if unknownNamespace {
@@ -177,7 +178,7 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	for _, o := range served {
 		servedSums[o.id] = o.sum
 	}
-	// A valid document in a broken file becomes a draft if it differs from the served version.
+	// r.unserved holds the valid documents of a file with a syntax error. Each becomes a draft if it differs from the served version.
 	for _, o := range r.unserved {
 		differs := servedSums[o.id].content != o.sum.content
 		if differs && roleOf(o.id.kind) != roleNone && !handled[o.id] {
@@ -196,8 +197,9 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 			handled[d.id] = true
 		}
 	}
-	// Likewise, a Secret with passwords may be garbled beyond recognition, and its last good version is still served. The edit may have
-	// removed a user. So an object that grants access gets a copy of itself as its draft, which makes it fail closed.
+	// Likewise, a Secret with passwords may be garbled beyond recognition, so that it has no draft, while its last good version is still
+	// served. The edit may have removed a user. So such an object, which grants access, gets a copy of itself as its draft. That makes it fail
+	// closed.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
@@ -233,8 +235,8 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 	return o.duplicate
 }
 
-// join combines the draft with the last good version base, which may be nil. It returns the object for the snapshot, or nil for none.
-// The same base gives the same pointer, so that the object does not look changed.
+// join combines the draft with the last good version, base, which may be nil. It returns the object for the snapshot, or nil for none.
+// Repeated calls with the same base return the same pointer, because a new pointer would make the object look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
 	role := roleOf(d.id.kind)
 	if role == roleGrant {
@@ -259,8 +261,8 @@ func (d *draft) join(base snapshot.Object) snapshot.Object {
 	return d.joined
 }
 
-// attachTo returns a copy of the last good version whose Meta.Draft is this draft.
-// If lastGood is nil, the draft stands in for it, and points to itself.
+// attachTo returns a copy of the last good version whose Meta.Draft is this draft. If lastGood is nil, it returns a copy of the draft,
+// whose Meta.Draft points to that copy itself.
 func (d *draft) attachTo(lastGood snapshot.Object) snapshot.Object {
 	draftCopy := copyOfObject(d.value)
 	if lastGood == nil {

@@ -25,7 +25,7 @@ const absenceGrace = time.Minute
 type firstSeen struct {
 	path    string // "" keeps nothing on disk
 	entries map[objectID]seenEntry
-	dirty   bool
+	dirty   bool // set if there are changes to save
 }
 
 type seenEntry struct {
@@ -46,8 +46,8 @@ type storedEntry struct {
 	Seen      time.Time `json:"seen"`
 }
 
-// resumeFirstSeen is loadFirstSeen for the daemon. It sets a damaged file aside, and every object then counts as new. That may
-// change the winner of a conflict, which is better than serving nothing.
+// resumeFirstSeen loads the saved times when the daemon starts. Unlike loadFirstSeen, it never fails: it sets a damaged file aside, and
+// every object then counts as new. That may change the winner of a conflict, which is better than serving nothing.
 func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)
 	if err != nil {
@@ -91,7 +91,8 @@ func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
 	return entry.seen
 }
 
-// pruneMissing drops the entries of objects that have been missing for longer than absenceGrace.
+// pruneMissing notes when an object goes missing or returns. It drops the entries of objects that have been missing for longer than
+// absenceGrace.
 func (f *firstSeen) pruneMissing(now time.Time, present func(objectID) bool) {
 	for id, entry := range f.entries {
 		switch {

@@ -104,11 +104,12 @@ func (f *folder) scan(now time.Time) {
 // identityOnDisk distinguishes a folder from another one of the same path.
 type identityOnDisk struct{ device, inode uint64 }
 
-// detectLostMount marks the scan as suspicious if the folder was replaced or is empty, because a missing mount looks like that.
+// detectLostMount marks the scan as suspicious if the folder was replaced or is empty, because a missing mount looks like that. names is
+// the set of the folder's manifest files.
 func (f *folder) detectLostMount(root *os.Root, names map[string]bool) {
 	info, err := root.Stat(".")
 	if err != nil {
-		return // The scan itself has succeeded, so ignore this.
+		return // This check is only a precaution, and the scan itself has succeeded.
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		current := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
@@ -168,7 +169,7 @@ func (f *folder) scanFiles(now time.Time) error {
 		}
 	}
 	f.detectLostMount(root, names)
-	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] })
+	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] }) // Forget the files that were deleted.
 	return nil
 }
 
@@ -193,7 +194,8 @@ func isManifest(name string) bool {
 	return false
 }
 
-// refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from the saved copy.
+// refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from f.saved, the copy that
+// survives restarts.
 func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	path := filepath.Join(f.path, name)
 	known := f.files[name]
@@ -228,6 +230,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		known.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
 	}
 	if !known.keepMissingUntil.IsZero() {
+		// Scan again when the grace period ends, but wait at least debounceDelay, the usual pause between a change and a scan.
 		f.scheduleScan(max(debounceDelay, known.keepMissingUntil.Sub(now)))
 	}
 }
@@ -239,7 +242,8 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	if hadGracePeriod && read.stamp == known.stamp {
 		return // The grace period continues as long as the file does not change.
 	}
-	// refreshFile clears the stamp of a known file to force another parse. So a file is new only if nothing else is known about it.
+	// A missing stamp does not prove that the file is new, because refreshFile also clears the stamp of a known file to force another parse.
+	// So a file is new only if it also has no content and no objects.
 	hasStamp := known.stamp != fileStamp{}
 	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
 	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
@@ -252,8 +256,10 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 		return
 	}
 	result := parse(f.origin(name), read.text)
-	// At startup, a program may have opened the file before the folder was watched, and may still be writing it.
+	// At startup, a program may have opened the file before the folder was watched, and may still be writing it. That does not matter if the
+	// folder is only read once, without a watch.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
+	// Besides the invalid objects that could be identified, count those whose name or kind cannot be read.
 	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
 	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
@@ -263,8 +269,8 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	if mayBeIncomplete {
 		f.keepMissing(name, known, result) // starts the grace period if previous objects are missing
 	}
-	known.parsed = result.mergeWith(known.parsed)
-	f.saved.enqueue(path, result) // saves the valid objects for the next restart
+	known.parsed = result.mergeWith(known.parsed) // Invalid objects keep their last good versions.
+	f.saved.enqueue(path, result)                 // saves the valid objects for the next restart
 }
 
 // origin returns the name by which messages refer to a file.
@@ -279,6 +285,7 @@ func (f *folder) sortedFiles() []*file {
 	return list
 }
 
+// readFile reads a regular file of the folder. It skips the reading if the stamp in known proves that the file is unchanged.
 func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent, error) {
 	// Without O_NONBLOCK, the open of a FIFO would wait for a writer.
 	opened, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)

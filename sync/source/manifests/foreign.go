@@ -24,7 +24,7 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 		return snapshot.Kind{}, false
 	}
 	const maxGroupTypos, maxKindTypos = 2, 1
-	// The Name of another product's kind ends in its group. BareName is the kind as a manifest writes it.
+	// Look for a foreign kind that is spelled almost the same. Its Name is KIND.GROUP, so compare with BareName, which is only KIND.
 	for _, k := range snapshot.Kinds() {
 		if k.Foreign() && spelling.Distance(group, k.Group) <= maxGroupTypos && spelling.Distance(name, k.BareName()) <= maxKindTypos {
 			return k, true
@@ -33,8 +33,8 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	return snapshot.Kind{}, false
 }
 
-// guessForeign reads another product's policy from an invalid manifest, whose decoded top-level fields are in manifest. It returns nil
-// for any other kind.
+// guessForeign reads another product's policy from the invalid document d. manifest holds the document's decoded top-level fields. The
+// result is nil if the document has any other kind.
 func guessForeign(d document, manifest map[string]any) (_ snapshot.Object, kind string) {
 	k, found := foreignKind(asText(manifest["apiVersion"]), asText(manifest["kind"]))
 	if !found {
@@ -51,7 +51,7 @@ func withTargetsOf(base, newest snapshot.Object) snapshot.Object {
 	if last, has := base.(*snapshot.ForeignPolicy); has {
 		merged.Targets = slices.Concat(last.Targets, merged.Targets)
 		merged.Restricts = merged.Restricts || last.Restricts
-		merged.Ignored = merged.Ignored && last.Ignored // An annotation can tell headgate to ignore a policy.
+		merged.Ignored = merged.Ignored && last.Ignored // An annotation can tell headgate to ignore a policy. Both versions must have it.
 	}
 	return &merged
 }

@@ -42,7 +42,8 @@ func checkGatewayAPI(in any) []finding {
 	return missing
 }
 
-// renamedFields extends the advice to use the newest apiVersion, for objects whose fields have different names in that version.
+// renamedFields returns a suffix for the warning "write apiVersion: ...", which an object in an old API version gets. The suffix names the
+// fields that have been renamed in the newest version. It is "" if there are none.
 func renamedFields(o snapshot.Object) string {
 	if p, ok := o.(*snapshot.BackendTLSPolicy); ok && p.V1alpha2 {
 		return ", with spec.targetRefs and spec.validation"

@@ -45,7 +45,7 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	text := yamlComment.ReplaceAll(d.text, nil)
 	textEntries := identifyingEntriesOf(text)
 	manifest := completeManifest(d.json, textEntries)
-	liftSpec(manifest)
+	liftSpec(manifest)                                            // moves a spec that is indented too far out of metadata
 	if policy, kind := guessForeign(d, manifest); policy != nil { // a policy of another gateway product
 		return policy, kind
 	}
@@ -58,32 +58,32 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 		decodeWhatFits(manifest, &header)
 		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, guessedKind.Name
 	}
-	api := guessedKind.New()
-	decodedJSON, strays := decodeWhatFits(manifest, api)
+	apiObject := guessedKind.New() // an empty object of the kind's Go type, such as *networkingv1.Ingress
+	decodedJSON, strays := decodeWhatFits(manifest, apiObject)
 	if guessedKind.Name == backendTLSPolicyKind {
 		// Without the policy, its Services would get unencrypted requests. A placeholder makes them fail closed instead.
-		return unreadablePolicy(api.(metav1.Object), d.json), guessedKind.Name
+		return unreadablePolicy(apiObject.(metav1.Object), d.json), guessedKind.Name
 	}
-	addAnnotations(api.(metav1.Object), strays, text)
-	switch api := api.(type) {
+	addAnnotations(apiObject.(metav1.Object), strays, text)
+	switch apiObject := apiObject.(type) {
 	case *networkingv1.Ingress:
 		if d.json == nil { // Nothing could be parsed.
-			specFromText(&api.Spec, text)
+			specFromText(&apiObject.Spec, text)
 		}
-		recoverPaths(api, strays)
+		recoverPaths(apiObject, strays)
 	case *gatewayv1.Gateway:
-		recoverClientValidation(api, strays)
+		recoverClientValidation(apiObject, strays)
 	case *gatewayv1.HTTPRoute:
-		recoverHostnames(&api.Spec.Hostnames, append(strays, textEntries))
+		recoverHostnames(&apiObject.Spec.Hostnames, append(strays, textEntries))
 	case *gatewayv1.GRPCRoute:
-		recoverHostnames(&api.Spec.Hostnames, append(strays, textEntries))
+		recoverHostnames(&apiObject.Spec.Hostnames, append(strays, textEntries))
 	}
-	// If the decoded object mentions fewer access filters than the original, the mistake has swallowed one. It is unknown which rule
-	// that filter belongs to.
+	// If the decoded object mentions fewer access filters than the original, the mistake has swallowed a filter. It is unknown which rule that
+	// filter belongs to, so all rules must fail closed.
 	if countAccessFilters(decodedJSON) < max(countAccessFilters(text), countAccessFilters(d.json)) {
-		makeAllRulesFailClosed(api)
+		makeAllRulesFailClosed(apiObject)
 	}
-	o, _ := guessedKind.Trim(api) // converts the API object to the snapshot's form
+	o, _ := guessedKind.Trim(apiObject) // converts the API object to the snapshot's form
 	return o, guessedKind.Name
 }
 
@@ -97,8 +97,9 @@ func identifyingEntriesOf(text []byte) map[string]any {
 	return entries
 }
 
-// completeManifest decodes a document, and fills in the identifying entries that it lacks from textEntries. If the document has
-// metadata, only a missing kind is filled in.
+// completeManifest decodes a document. If apiVersion, kind, name or namespace is missing, it takes the value from textEntries. It puts name
+// and namespace at the top level, from where the tolerant decoder later moves them into metadata. If the document already has metadata,
+// only a missing kind is filled in.
 func completeManifest(documentJSON []byte, textEntries map[string]any) map[string]any {
 	var manifest map[string]any
 	if json.Unmarshal(documentJSON, &manifest) != nil || manifest == nil {
@@ -142,7 +143,7 @@ func makeAllRulesFailClosed(api any) {
 }
 
 // recoverClientValidation assumes that a Gateway asks for client certificates if a stray has a key such as "frontendValidation". Older
-// versions of the Gateway API had that setting in another place.
+// versions of the Gateway API had that setting in another place, so it fits no field of the current version.
 func recoverClientValidation(gateway *gatewayv1.Gateway, strays []any) {
 	eachEntry(strays, func(key string, _ any) {
 		if strings.Contains(strings.ToLower(key), "validation") {
@@ -168,7 +169,8 @@ func liftSpec(manifest map[string]any) {
 func guessListItems(d document) (items []document) {
 	var whole any
 	_ = json.Unmarshal(d.json, &whole) // nil has no items
-	// The list may be the document itself or, unless that has a spec, any of its fields: "items" may be misspelled.
+	// The list may be the document itself. If the document has no spec, the list may also be in any of its fields, because "items" may be
+	// misspelled.
 	lists := []any{whole}
 	if fields, isMapping := whole.(map[string]any); isMapping && fields["spec"] == nil {
 		for _, key := range slices.Sorted(maps.Keys(fields)) {
@@ -203,7 +205,7 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 		}
 	}
 	k, known := closestKind(typeMeta.APIVersion, typeMeta.Kind)
-	return k, known && roleOf(k.Name) != roleNone
+	return k, known && roleOf(k.Name) != roleNone // roleNone marks the kinds whose drafts would have no effect.
 }
 
 // closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
@@ -215,17 +217,18 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	if max(len(name), len(group)) > maxNameLength {
 		return snapshot.Kind{}, false
 	}
-	// The group of a CRD always has a dot, so any other group is taken for a built-in one.
+	// The group of a CRD always has a dot. Any other group is taken for a built-in one, and so are these two groups of Kubernetes. A built-in
+	// group is plausible for every supported kind.
 	mayBeCRD := grouped && strings.Contains(group, ".")
 	builtIn := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
-	for _, typos := range []int{0, 1, 2} {
+	for _, typos := range []int{0, 1, 2} { // Prefer the kind with the fewest typos.
 		// Once typos are allowed, any group of Kubernetes is close enough.
 		otherKubernetesGroup := typos > 0 && strings.HasSuffix(group, ".k8s.io")
 		for _, k := range snapshot.Kinds() {
 			if k.Foreign() { // a kind of another product
 				continue
 			}
-			if typos > 0 && roleOf(k.Name) != roleProtectsPaths { // neither an Ingress nor a route
+			if typos > 0 && roleOf(k.Name) != roleProtectsPaths { // Only Ingresses and HTTP or gRPC routes may have typos.
 				continue
 			}
 			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) > typos {
@@ -244,7 +247,7 @@ func addAnnotations(to metav1.Object, strays []any, text []byte) {
 	all := maps.Collect(maps.All(to.GetAnnotations())) // a copy that, unlike the result of maps.Clone, is never nil
 	add := func(key string, value any) {
 		key = strings.TrimSpace(key)
-		if all[key] == "" && strings.Contains(key, "/") {
+		if all[key] == "" && strings.Contains(key, "/") { // An annotation's name has a prefix that ends in a slash.
 			all[key] = asText(value)
 		}
 	}
@@ -272,7 +275,8 @@ func recoverHostnames(names *[]gatewayv1.Hostname, entries []any) {
 	})
 }
 
-// specFromText is the last resort for a text that cannot be repaired. Each path belongs to the host before it.
+// specFromText fills an Ingress's spec from raw text. It is the last resort for a text that cannot be repaired. Each path belongs to the
+// host before it.
 func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 	const maxMatches = 4096
 	for _, found := range textRouting.FindAllSubmatch(text, maxMatches) {
@@ -282,7 +286,7 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 			spec.IngressClassName = &value
 			continue
 		}
-		if key == "host" || spec.Rules == nil {
+		if key == "host" || spec.Rules == nil { // Each host begins a new rule. So does a path that comes before any host.
 			spec.Rules = append(spec.Rules, networkingv1.IngressRule{
 				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{}},
 			})

@@ -16,8 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// kind is a supported kind in one API version. read decodes and validates a manifest, which no API server has checked. It returns
-// either the object or findings (a field and a message each), and neither if headgate has no use for the object.
+// kind is a supported kind in one API version. read decodes a manifest, and validates it, because no API server has checked it. read
+// returns either the object or a list of findings. A finding is one mistake: a field path and a message. If headgate has no use for the
+// object, both results are nil.
 type kind struct {
 	snapshot.Kind
 	read func(raw []byte) (snapshot.Object, []finding)
@@ -32,15 +33,16 @@ func newKind(k snapshot.Kind) *kind {
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	known, isKnownName := snapshot.KindNamed(name)
-	// Two API groups can have a kind of the same name. The second is then registered as NAME.GROUP, and is the better match. The policies
-	// of other gateway products ("foreign" kinds) have such names too, but they are accepted in any version, further below.
+	// Two API groups can have a kind of the same name. The second kind is then registered as NAME.GROUP, so prefer a match of that form. Skip
+	// "foreign" kinds here, which are the policies of other gateway products. They are also registered as NAME.GROUP, but foreignKind below
+	// accepts them in any API version.
 	if qualified, found := snapshot.KindNamed(name + "." + group); found && !qualified.Foreign() {
 		known = qualified
 	}
 	isOlderVersion := group == known.Group && slices.Contains(known.OlderVersions, version)
 	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
 	if isKnownName && versionSupported {
-		known.List = known.ListAt(version) // Make known.New and known.Trim use the Go types of this API version.
+		known.List = known.ListAt(version) // known.List provides known.New and known.Trim. Choose those for this version's Go types.
 		return newKind(known), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {
@@ -76,7 +78,8 @@ func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	return o, nil
 }
 
-// validateObject applies the API server's defaults and checks to the kinds that people write by hand.
+// validateObject applies the API server's defaults and checks to the kinds that people write by hand. Any kind that the switch does not
+// handle goes to checkGatewayAPI, which ignores objects outside the Gateway API.
 func validateObject(in any) []finding {
 	switch in := in.(type) {
 	case *networkingv1.Ingress:
@@ -104,6 +107,7 @@ func suggestKind(apiVersion, name string) string {
 	return ""
 }
 
+// checkName validates metadata.name and metadata.namespace of an object of the kind k.
 func checkName(h header, k *kind) []finding {
 	var findings []finding
 	switch name := h.Metadata.Name; {
@@ -115,7 +119,7 @@ func checkName(h header, k *kind) []finding {
 		})
 	}
 	switch namespace := h.Metadata.Namespace; {
-	case namespace == "":
+	case namespace == "": // The namespace is optional.
 	case !k.Namespaced:
 		findings = append(findings, finding{"metadata.namespace", "an object of this kind has no namespace: remove it"})
 	case len(validation.IsDNS1123Label(namespace)) > 0:
@@ -227,7 +231,7 @@ func checkServicePorts(ports []corev1.ServicePort) []finding {
 		if !isPort(port.Port) {
 			findings = append(findings, finding{field + ".port", fmt.Sprintf("%d is not a port: write 1 to 65535", port.Port)})
 		}
-		if n := port.TargetPort.IntVal; n < 0 || n > 65535 {
+		if n := port.TargetPort.IntVal; n < 0 || n > 65535 { // IntVal is 0 if targetPort is omitted or is a name.
 			findings = append(findings, finding{
 				field + ".targetPort", fmt.Sprintf("%d is not a port: write 1 to 65535, or the name of a container port", n),
 			})
@@ -279,7 +283,7 @@ func checkNode(in *corev1.Node) []finding {
 func checkEndpointSlice(in *discoveryv1.EndpointSlice) []finding {
 	var findings []finding
 	switch in.AddressType {
-	case discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6:
+	case discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6: // valid
 	case discoveryv1.AddressTypeFQDN:
 		return []finding{{"addressType", "slices of type FQDN have no addresses and are not served: write a Service of type ExternalName"}}
 	default:
@@ -303,8 +307,8 @@ func checkEndpointSlice(in *discoveryv1.EndpointSlice) []finding {
 	return findings
 }
 
-func checkAddresses(endpoint int, addresses []string, family discoveryv1.AddressType) []finding {
-	field := fmt.Sprintf("endpoints[%d].addresses", endpoint)
+func checkAddresses(endpointIndex int, addresses []string, family discoveryv1.AddressType) []finding {
+	field := fmt.Sprintf("endpoints[%d].addresses", endpointIndex)
 	if len(addresses) == 0 {
 		return []finding{{field, "is missing: write at least one address"}}
 	}
@@ -337,16 +341,16 @@ func (c kindCount) fault() *snapshot.Fault {
 	if len(c) == 0 {
 		return nil
 	}
-	var list, known []string
+	var ignored, supported []string
 	for _, k := range snapshot.Kinds() {
 		if k.Name == k.BareName() { // Leave out the kinds whose names include a group.
-			known = append(known, k.Name)
+			supported = append(supported, k.Name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c)) {
-		list = append(list, fmt.Sprintf("%s (%d)", name, c[name]))
+		ignored = append(ignored, fmt.Sprintf("%s (%d)", name, c[name]))
 	}
 	return &snapshot.Fault{Origin: "manifests", Warning: true,
-		Message: "objects of these kinds are not read: " + strings.Join(list, ", ") +
-			"; headgate reads " + strings.Join(known, ", ")}
+		Message: "objects of these kinds are not read: " + strings.Join(ignored, ", ") +
+			"; headgate reads " + strings.Join(supported, ", ")}
 }

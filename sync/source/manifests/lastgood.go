@@ -150,21 +150,22 @@ func (l *lastGood) write(name string, result *parseResult) error {
 	return nil
 }
 
-// stillServed returns the objects from the previous copy that are still served in place of the file's invalid objects.
+// stillServed returns the last good versions that are served in place of the file's invalid objects. It takes their text from the previous
+// copy.
 func stillServed(result *parseResult, previousCopy []byte) []objectText {
 	// result.objects has all served objects, and result.texts only those that are valid in the file now.
 	if len(result.texts) == len(result.objects) {
 		return nil
 	}
-	missing := map[objectID]bool{}
+	lacksValidText := map[objectID]bool{} // the served objects that have no valid text in the file
 	for _, o := range result.objects {
-		missing[o.id] = true
+		lacksValidText[o.id] = true
 	}
 	for _, t := range result.texts {
-		delete(missing, t.id)
+		delete(lacksValidText, t.id)
 	}
 	previous := parse("", previousCopy) // The file name can be empty, because no message about the copy is shown.
-	return slices.DeleteFunc(previous.texts, func(t objectText) bool { return !missing[t.id] })
+	return slices.DeleteFunc(previous.texts, func(t objectText) bool { return !lacksValidText[t.id] })
 }
 
 // encodeCopy writes each object as one line of JSON. It pads with blank lines to keep the original line numbers where possible,

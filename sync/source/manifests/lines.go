@@ -13,8 +13,8 @@ import (
 // A document is one YAML document of a file. d.line is its first line, and d.node is its tree, which may be nil. The lines in that tree
 // count from the start of the document, so adding d.lineOffset gives a line of the file.
 
-// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON. If the List was salvaged
-// (repaired after a syntax error), the entry inherits that mark and the original text.
+// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON. The entry inherits d.salvaged, which
+// is true if the List was repaired after a syntax error, and d.text, the List's text before that repair.
 func (d document) item(i int, raw []byte) document {
 	inner := document{line: d.line, json: raw, lineOffset: d.lineOffset, salvaged: d.salvaged, text: d.text}
 	if list := child(d.node, "items"); list != nil && list.Kind == yaml.SequenceNode && i < len(list.Content) {
@@ -56,7 +56,7 @@ func (d document) lineOf(field string) int {
 // lineOfTypeError locates a type error from encoding/json. Such an error has a path without list indexes, such as "spec.ports.port",
 // and the offending JSON type, such as "string" or "number 70000". The result is the line of the first value that fits both.
 func (d document) lineOfTypeError(field, jsonType string) int {
-	jsonType, _, _ = strings.Cut(jsonType, " ")
+	jsonType, _, _ = strings.Cut(jsonType, " ") // "number 70000" becomes "number"
 	if found := findValueOfType(d.node, strings.Split(field, "."), jsonType); found != nil {
 		return d.lineOffset + found.Line
 	}
@@ -104,6 +104,7 @@ func jsonTypeOf(node *yaml.Node) string {
 	}
 }
 
+// child returns the value of a key in a YAML mapping, or nil.
 func child(node *yaml.Node, key string) *yaml.Node {
 	_, value := mappingEntry(node, key)
 	return value

@@ -11,7 +11,7 @@ func LinesOf(name string, content []byte) Lines {
 	list, _ := parseDocuments(name, content) // Syntax errors are reported separately, by Parse.
 	for _, d := range list {
 		index.byLine[d.line] = d
-		if items := child(d.node, "items"); items != nil {
+		if items := child(d.node, "items"); items != nil { // The document is a List. items.Content has the YAML node of each item.
 			for i := range items.Content {
 				item := d.item(i, nil) // nil: only the item's position is needed, not its JSON
 				index.byLine[item.line] = item

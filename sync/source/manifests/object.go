@@ -29,8 +29,9 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// If two files define the same object differently, only the first definition is served. The second may ask for access control, so
-	// it is treated as a draft (see parseResult). duplicate caches that draft, and is nil for all other objects.
+	// If two files define the same object differently, only the first definition is served. The second definition may ask for access control,
+	// which must not be lost. So it becomes a draft, a reading that is never served but makes the protected paths fail closed. duplicate
+	// caches that draft, and is nil for all other objects.
 	duplicate *draft
 }
 
@@ -45,7 +46,7 @@ type checksum struct {
 // also misspell a field. The draft shows that the Ingress must no longer be served without a password.
 type parseResult struct {
 	parsed                          // the objects, drafts and faults, and the counts of ignored kinds
-	hasSyntaxError     bool         // none of the file's objects is then used
+	hasSyntaxError     bool         // If it is set, none of the new content's objects is served.
 	invalid            []objectID   // the objects that are present but invalid
 	hasUnnamedObject   bool         // some object has no readable name
 	namesOfUnknownKind []string     // the names of objects whose kind or apiVersion is missing or wrong
@@ -90,11 +91,12 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 				r.faults[i].KeepsLastGood = true
 			}
 		}
+		// Keep serving the previous objects. The drafts still come from the new content, so that its access control fails closed.
 		return parsed{objects: before.objects, drafts: r.mergeDrafts(before, before.objects), faults: r.faults, ignored: before.ignored}
 	}
 	old := map[objectID]*object{}
 	for _, o := range before.objects {
-		if old[o.id] == nil {
+		if old[o.id] == nil { // If the file defined an object twice, the first definition counts.
 			old[o.id] = o
 		}
 	}
@@ -121,7 +123,7 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 // noteLastGoodInFaults adds to the errors of an invalid object what happens with its last good version.
 func (r *parseResult) noteLastGoodInFaults(id objectID) {
 	role := roleOf(id.kind) // determines how an invalid object of this kind is treated
-	// An invalid ReferenceGrant or EdgePolicy fails closed, so its last good version has no effect.
+	// An invalid ReferenceGrant (roleGrant) or EdgePolicy fails closed, so its last good version has no effect.
 	lastGoodIsServed := role != roleGrant && role != roleEdgePolicy
 	for i := range r.faults {
 		f := &r.faults[i]
@@ -181,11 +183,11 @@ func (r *parseResult) addDocument(fileName string, d document, outer header) {
 		r.addDraft(fileName, d)
 		return
 	}
-	if element, ok := strings.CutSuffix(h.Kind, "List"); ok && isList(d) {
-		r.addListItems(fileName, d, h, element)
+	if itemKind, ok := strings.CutSuffix(h.Kind, "List"); ok && isList(d) {
+		r.addListItems(fileName, d, h, itemKind)
 		return
 	}
-	k, problem := kindOf(h.APIVersion, h.Kind)
+	k, problem := kindOf(h.APIVersion, h.Kind)        // problem is set if the kind looks like a typo
 	if h.Kind == "List" && guessListItems(d) != nil { // the objects are in another field, such as a misspelled "item"
 		problem = "the list has no field items: write its objects there"
 	}
@@ -225,6 +227,7 @@ func wrongHeader(raw []byte, err error) finding {
 	return wrongType(err)
 }
 
+// isList reports whether a document has the field "items".
 func isList(d document) bool {
 	var list struct {
 		Items *json.RawMessage `json:"items"`
@@ -252,6 +255,7 @@ func (r *parseResult) addListItems(fileName string, d document, h header, itemKi
 	}
 }
 
+// addObject decodes and validates a document of a supported kind. It adds either the object, or its faults and a draft.
 func (r *parseResult) addObject(fileName string, d document, h header, k *kind) {
 	id := objectID{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
 	if k.Namespaced {
@@ -359,6 +363,7 @@ func decodeLenient(raw []byte, into any) []finding {
 	return nil
 }
 
+// goStructName matches a Go struct's name in a field path, such as "CommonRouteSpec." in "spec.CommonRouteSpec.parentRefs".
 var goStructName = regexp.MustCompile(`\b[A-Z]\w*\.`)
 
 // wrongType turns an error of the JSON decoder into a finding.

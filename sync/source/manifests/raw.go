@@ -42,7 +42,7 @@ func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 // an IngressList, may omit.
 func appendRaw(objects []Raw, fileName string, d document, outer header) []Raw {
 	var h header
-	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // A partial header is enough here; Read reports the error.
+	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // h gets apiVersion, kind, name and namespace. Read reports any error later.
 	lacksType := h.APIVersion == "" || h.Kind == ""
 	inTypedList := outer != (header{})
 	if lacksType && inTypedList {
@@ -82,7 +82,7 @@ func appendRaw(objects []Raw, fileName string, d document, outer header) []Raw {
 // Read decodes and validates the object, using the name and namespace in Key. It returns nil and faults for an invalid object, and nil
 // without faults for an unsupported kind.
 func (r Raw) Read() (snapshot.Object, []snapshot.Fault) {
-	k, problem := kindOf(r.APIVersion, r.Kind)
+	k, problem := kindOf(r.APIVersion, r.Kind) // problem is set if the kind looks like a typo
 	if problem != "" {
 		return nil, []snapshot.Fault{{Origin: r.Origin, Kind: r.Kind, Key: r.Key, Message: problem}}
 	}
@@ -94,6 +94,7 @@ func (r Raw) Read() (snapshot.Object, []snapshot.Fault) {
 	if k.Namespaced {
 		h.Metadata.Namespace = r.Key.Namespace
 	}
+	// addObject decodes and validates the document, and stores either the object or its faults in result.
 	result := &parseResult{}
 	result.addObject(r.file, r.document, h, k)
 	if len(result.objects) == 0 {

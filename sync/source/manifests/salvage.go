@@ -21,8 +21,8 @@ import (
 // This file repairs YAML syntax errors heuristically. A repaired document is never served. It only reveals which access checks the author
 // asked for, so that the affected paths can reject requests until the file is fixed.
 //
-// For example, an author adds the line `auth-secret users` and forgets the colon. The repair tries several corrections of the lines
-// near the error, and keeps `auth-secret: users`, with which the parser gets furthest. Each try uses up some of y.repairBudget, the
+// For example, an author adds the line `auth-secret users` and forgets the colon. The repair tries several corrections of the lines near
+// the error, and keeps `auth-secret: users`, with which the parser gets furthest. Each try uses up some of yamlReader.repairBudget, the
 // number of bytes that may still be parsed for the file.
 
 const (
@@ -51,7 +51,8 @@ func (y *yamlReader) salvage(whole rawDocument) []document {
 	return list
 }
 
-// objectStart returns the prefix of a line that occurs once at the top level of each object, such as "kind:", or "".
+// objectStart returns "apiVersion:", "kind:" or "{" if the line starts with that text, and otherwise "". Without indentation, each of these
+// occurs once per object, so a repetition indicates a second object.
 func objectStart(line []byte) string {
 	for _, start := range []string{"apiVersion:", "kind:", "{"} {
 		if bytes.HasPrefix(line, []byte(start)) {
@@ -65,21 +66,21 @@ func objectStart(line []byte) string {
 func splitConcatenatedObjects(whole rawDocument) []rawDocument {
 	parts := []rawDocument{{linesBefore: whole.linesBefore}}
 	seen := map[string]bool{}
-	number := whole.linesBefore
+	linesBefore := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// In "apiVersion: ..., kind: ..., apiVersion: ...", the repeated start begins a new object. But "kind: ..., kind: ..." with
-			// no other start so far is more likely a duplicated line. A repeated "{" always begins a new JSON object.
+			// A start that occurs again usually begins a new object, as in "apiVersion: ..., kind: ..., apiVersion: ...". The exception is "kind:
+			// ..., kind: ..." with no other start so far, which is more likely a duplicated line. A repeated "{" always begins a new JSON object.
 			beginsNewObject := seen[start] && (len(seen) > 1 || start == "{")
 			if beginsNewObject {
-				parts = append(parts, rawDocument{linesBefore: number})
+				parts = append(parts, rawDocument{linesBefore: linesBefore})
 				clear(seen)
 			}
 			seen[start] = true
 		}
 		last := &parts[len(parts)-1]
 		last.text = append(last.text, line...)
-		number++
+		linesBefore++
 	}
 	return parts
 }
@@ -176,7 +177,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 	furthest := errorLine
 	for _, i := range d.suspects(errorLine) {
 		for _, line := range d.corrections(i) {
-			if furthest == noErrorLine || y.repairBudget < 0 || line == d[i] {
+			if furthest == noErrorLine || y.repairBudget < 0 || line == d[i] { // already repaired, out of budget, or no change
 				continue
 			}
 			next := withLine(i, line)
@@ -187,7 +188,8 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 		}
 	}
 	if best == nil {
-		lastLineWithContent := d.neighbour(errorLine+1, searchUp) // the error line itself, unless that is blank
+		// neighbour starts its search one line above its argument. So this is the error line itself, unless that line is blank.
+		lastLineWithContent := d.neighbour(errorLine+1, searchUp)
 		best = withLine(lastLineWithContent, "")
 		furthest = y.firstErrorLine(best)
 	}
@@ -210,7 +212,7 @@ func (y *yamlReader) firstErrorLine(d repairLines) int {
 		case errors.Is(err, io.EOF):
 			return noErrorLine
 		case err != nil:
-			return min(textfile.YAMLError(err, text).Line, len(d)) - 1 // Line counts from 1.
+			return min(textfile.YAMLError(err, text).Line, len(d)) - 1 // Line counts from 1, and may be past the last line.
 		}
 	}
 }
@@ -227,7 +229,7 @@ func newRepairLines(text []byte) repairLines {
 		case unicode.IsPrint(r) || r == '\n' || r == '\t':
 			return r
 		}
-		return -1
+		return -1 // drops the character
 	}, debris.ReplaceAllString(string(text), ""))
 	d := repairLines(strings.Split(printable, "\n"))
 	// If the whole document is indented with tabs, each tab becomes two spaces. Otherwise a tab's width is guessed from the nearby lines.
@@ -314,7 +316,8 @@ func (l repairLines) suspects(errorLine int) []int {
 			list = append(list, i)
 		}
 	}
-	// A previous line with an odd indentation is more likely to be wrong than the line where the parser stopped.
+	// YAML is usually indented in steps of two. So if the previous line has an odd indentation, it is more likely to be wrong than the line
+	// where the parser stopped.
 	before := l.neighbour(errorLine, searchUp)
 	if indentOf(l[before])%2 == 1 {
 		return append(list, before, errorLine)
@@ -359,7 +362,7 @@ func (l repairLines) corrections(i int) []string {
 	if m := missingColon.FindStringSubmatch(line); m != nil && !keyAndValue.MatchString(line) && !opensBlock(line) {
 		list = append(list, m[1]+": "+m[2])
 	}
-	indent := indentOf(line)
+	indent := indentOf(line) // Try other indentations.
 	for _, other := range []int{l.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
 		list = append(list, indented(line, other))
 	}

@@ -40,6 +40,7 @@ func ParseIn(namespace, name string, content []byte) Set {
 	definedAt := map[objectID]string{} // the place in the file where each object is first defined
 	for _, o := range result.objects {
 		if firstOrigin, taken := definedAt[o.id]; taken {
+			// duplicateOf supplies the position and the object. Its message is about two files, so replace that.
 			fault := o.duplicateOf(firstOrigin)
 			fault.Message = firstOrigin + " defines it already: remove one of the two"
 			set.Faults = append(set.Faults, fault)
@@ -48,7 +49,7 @@ func ParseIn(namespace, name string, content []byte) Set {
 		definedAt[o.id] = o.meta().Origin
 		set.Objects = append(set.Objects, Object{o.id.kind, o.value})
 	}
-	// The user may have applied the output of Redacted, in which Secrets are invalid.
+	// The user may have applied the output of Redacted, whose Secrets are invalid. If so, add advice to the errors of those Secrets.
 	for i, f := range set.Faults {
 		if f.Kind == "Secret" && bytes.Contains(content, []byte(redacted)) {
 			set.Faults[i].Message += "; write the real values in place of " + redacted

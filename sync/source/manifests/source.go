@@ -47,7 +47,7 @@ const (
 	// debounceDelay is how long a folder must be unchanged before it is read. An editor may save by unlinking and renaming, and the
 	// moment in between must not count as a deletion.
 	debounceDelay = 60 * time.Millisecond
-	// maxDebounceWait bounds that wait.
+	// maxDebounceWait is the longest time that a scan is delayed by debounceDelay, if the folder keeps changing.
 	maxDebounceWait = 500 * time.Millisecond
 )
 
@@ -139,10 +139,12 @@ func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 type Health struct {
 	Healthy bool
 	Since   time.Time // when Healthy last changed
-	// Reason names the folders that cannot be read, and what to do; "" when there is none. Their objects stay.
+	// Reason names the folders that cannot be read, and says what to do. It is "" if all can be read. The objects of such folders stay in
+	// service.
 	Reason string
-	// LastFault is when a folder was last found unreadable, replaced or empty, or a file was emptied, and FaultReason says which. These are
-	// not Faults of the snapshot. They warn that objects which vanish soon afterwards may not have been deleted on purpose.
+	// LastFault is when a scan last found something suspicious: a folder was unreadable, replaced or empty, or a file was emptied. FaultReason
+	// says which of these it was. Despite their names, the two fields are unrelated to the snapshot's Faults. They warn that objects which
+	// vanish soon afterwards may not have been deleted on purpose.
 	LastFault   time.Time
 	FaultReason string
 	// Listed is when the last scan began.
@@ -207,7 +209,7 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 	var waiting []chan struct{} // pending calls of Rescan
 	for {
-		// Set the watches before scanning, so that no change in between is missed.
+		// Follow sets the paths to watch. Set them before scanning, so that no change in between is missed.
 		w.Follow(s.paths())
 		s.scan(time.Now())
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
@@ -243,7 +245,7 @@ func (s *Source) Rescan(ctx context.Context) error {
 	scanned := make(chan struct{})
 	select {
 	case s.rescanRequests <- scanned:
-	case <-ctx.Done():
+	case <-ctx.Done(): // The select below returns the error.
 	}
 	select {
 	case <-scanned:
@@ -294,7 +296,7 @@ func (s *Source) scan(now time.Time) {
 	}
 	s.updateHealth(previousReasons, now)
 	next := s.assemble(now)
-	if !allFoldersRead {
+	if !allFoldersRead { // A snapshot that lacks a whole folder must not be published.
 		return
 	}
 	if before := s.latest.Load(); before != nil && sameSnapshot(before, next) {
@@ -347,8 +349,8 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			}
 		}
 	}
-	// Combine each draft with its object's last good version. The result is nil for an object that only grants something, such as a
-	// ReferenceGrant. Such an object fails closed by being removed.
+	// Combine each draft with its object's last good version, so that the draft's access control fails closed. The result is nil for an object
+	// that only grants something, such as a ReferenceGrant. Such an object fails closed by being removed.
 	for id, d := range drafts {
 		lastGoodVersion := byKind[id.kind][id.key] // nil if there is none
 		if joined := d.join(lastGoodVersion); joined != nil {
@@ -361,7 +363,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		_, found := definedAt[id]
 		return found
 	}
-	s.firstSeenTimes.pruneMissing(now, isDefined)
+	s.firstSeenTimes.pruneMissing(now, isDefined) // forgets the objects that have been gone for a while
 	if fault := ignored.fault(); fault != nil {
 		next.Faults = append(next.Faults, *fault)
 	}

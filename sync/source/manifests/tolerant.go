@@ -18,7 +18,7 @@ import (
 // For example, an Ingress has "anotations" with an auth-url. The decoder reads that key as "annotations", which reveals that the
 // paths of the Ingress were meant to need a login.
 type tolerantDecoder struct {
-	// strays are the entries that fit nowhere.
+	// strays are the parts of the manifest that fit no field of the Go type.
 	strays []any
 }
 
@@ -39,7 +39,7 @@ func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 		}
 		return value
 	case t.Kind() == reflect.Slice:
-		if !isList {
+		if !isList { // Treat a single value as a list with one element.
 			list = []any{value}
 		}
 		var all []any
@@ -50,7 +50,9 @@ func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Struct:
 		return d.fitStruct(value, t)
 	case t.Kind() == reflect.Map:
-		if _, isMapping := value.(map[string]any); !isMapping { // The author may have written "key:value" or "- key=value".
+		// The author may have written "key:value" or "- key=value", which YAML does not read as a mapping. Keep such a value as a stray, because
+		// asMap would lose its text.
+		if _, isMapping := value.(map[string]any); !isMapping {
 			d.strays = append(d.strays, value)
 		}
 		entries := map[string]any{}
@@ -70,13 +72,13 @@ func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 	return nil
 }
 
-// fitStruct moves or renames each unknown key if it can, and otherwise adds the key to strays.
+// fitStruct is fit for a struct type. It moves or renames each unknown key if it can, and otherwise adds the key to strays.
 func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 	fields := jsonFields(t)
 	input := asMap(value)
 	out := map[string]any{}
-	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as its value or name.
-	// Both keys are offered. A key that the struct lacks is handled below, like any unknown key.
+	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as that object's field "value" or "name". Set both
+	// keys. If the struct lacks one of them, the loop below handles it like any unknown key.
 	if text, isText := value.(string); isText {
 		input = map[string]any{"value": text, "name": text}
 	}
@@ -86,8 +88,8 @@ func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 		}
 		entry := map[string]any{key: input[key]}
 		delete(input, key)
-		if inner := findParentField(key, fields); inner != "" { // The key is not indented enough.
-			input[inner] = asMap([]any{input[inner], entry}) // Merge the entry into that field.
+		if parent := findParentField(key, fields); parent != "" { // The key is not indented enough, such as "rules" next to "spec".
+			input[parent] = asMap([]any{input[parent], entry}) // Move the entry into that field. asMap merges the two mappings.
 		} else if name := closestField(key, fields, input); name != "" {
 			input[name] = entry[key]
 		} else {
@@ -119,7 +121,7 @@ func jsonFields(t reflect.Type) map[string]reflect.Type {
 	return fields
 }
 
-// findParentField returns the field whose own type has the given key, such as "spec" for "rules", or "".
+// findParentField returns the field whose own type has the given key, such as "spec" for "rules", or "". It never chooses "status".
 func findParentField(key string, fields map[string]reflect.Type) string {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if name != "status" && jsonFields(fields[name])[key] != nil {

@@ -49,7 +49,7 @@ func pathFromV1beta1(in *networkingv1beta1.HTTPIngressPath) networkingv1.HTTPIng
 }
 
 func backendFromV1beta1(in *networkingv1beta1.IngressBackend) networkingv1.IngressBackend {
-	if in.ServiceName == "" && in.ServicePort == (intstr.IntOrString{}) {
+	if in.ServiceName == "" && in.ServicePort == (intstr.IntOrString{}) { // The backend names no Service.
 		return networkingv1.IngressBackend{Resource: in.Resource}
 	}
 	service := &networkingv1.IngressServiceBackend{Name: in.ServiceName}
@@ -75,7 +75,7 @@ func withV1beta1FieldNames(findings []finding) []finding {
 		if rest, ok := strings.CutPrefix(f.field, "spec.defaultBackend"); ok {
 			f.field = "spec.backend" + rest
 		}
-		if f.text == noService {
+		if f.text == noService { // That message recommends the fields of v1.
 			f.text = "names no service: write serviceName and servicePort"
 		}
 	}

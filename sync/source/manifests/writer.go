@@ -19,10 +19,11 @@ import (
 const (
 	// slowWriterThreshold is how long a file may be open for writing before that is reported.
 	slowWriterThreshold = 10 * time.Second
-	// truncationLag is how long a newly emptied file counts as being written, if inotify is the only way to detect a writer. The kernel
-	// sends the event only after it has freed the file's blocks.
+	// truncationLag is how long a newly emptied file counts as being written, if inotify is the only way to detect a writer. The kernel sends
+	// the inotify event only after it has freed the file's blocks, so the file can look empty before the event arrives.
 	truncationLag = time.Second
-	// startGrace is how long after its last write a file may be incomplete, if its writer opened it before headgate started.
+	// startGrace is the length of the grace period at startup. For this long after its last write, a file may still be incomplete, because a
+	// writer may have opened it before headgate started.
 	startGrace = 2 * time.Minute
 )
 
@@ -35,7 +36,8 @@ const (
 	activeWriter
 )
 
-// writerByLease asks the kernel whether a program has the file open for writing.
+// writerByLease asks the kernel whether a program has the file open for writing. It does so by trying to take a file lease (fcntl(2)),
+// which is not possible for every file.
 func writerByLease(opened *os.File) writerState {
 	hasWriter, known := folderwatch.HasWriter(opened)
 	switch {
@@ -61,7 +63,7 @@ func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 	case read.writer == unknownWriter && wasEmptied && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true // The file was emptied a moment ago.
 	}
-	// A writer may have finished since the content was read.
+	// A writer may have been active during the read, and have finished since. The stamp has then changed.
 	info, err := os.Stat(path)
 	return err == nil && stampOf(info) != read.stamp
 }
@@ -75,14 +77,15 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	}
 	known.stampIsReliable = false // Read the file again, even if its stamp stays the same.
 	if !known.keepMissingUntil.IsZero() {
-		// The grace period was for a suspected writer. A real writer has now been detected, so end the period and forget the stamp.
+		// keepMissing has started a grace period, because it suspected a writer. A real writer has been detected since, so end that period. Clear
+		// the stamp, so that the file is parsed again later.
 		known.keepMissingUntil = time.Time{}
 		known.stamp = fileStamp{}
 	}
 	waited := now.Sub(known.writtenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
 	f.scheduleScan(max(debounceDelay, waited))
-	if waited >= slowWriterThreshold || f.watch == nil {
+	if waited >= slowWriterThreshold || f.watch == nil { // Without a watch, the folder is read only once, so warn at once.
 		known.writeWarning = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
 			"let the program finish, or end it; what the file last held is still served"}
 	} else {
@@ -91,8 +94,9 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	}
 }
 
-// mayHaveEarlierWriter reports whether a file was modified shortly before headgate started, and the kernel cannot tell whether it is
-// still open. A file whose ctime differs from its mtime was, for example, renamed into place, and counts as complete.
+// mayHaveEarlierWriter reports whether a file was modified shortly before headgate started, and the kernel cannot tell whether it is still
+// open. A write sets ctime and mtime to the same value. If they differ, the last change was something else, such as a rename into place,
+// and the file counts as complete.
 func mayHaveEarlierWriter(read fileContent, now time.Time) bool {
 	return read.writer == unknownWriter && read.stamp.ctime.Equal(read.stamp.mtime) && within(now, read.stamp.mtime, startGrace)
 }

@@ -42,7 +42,7 @@ func (l *failureLog) write(now time.Time, groups []failureGroup) {
 		remainingForClass := linesPerClass - l.byClass[group.class]
 		lines := min(len(group.Samples), remainingForRoute, remainingForClass)
 		l.leftOut += int(group.Count) - lines
-		route := ParseLabel(group.Route)
+		route := ParseLabel(group.Route) // splits the route's label into host, object, Service, port and kind
 		for _, sample := range group.Samples[:lines] {
 			l.byRoute[key]++
 			l.byClass[group.class]++

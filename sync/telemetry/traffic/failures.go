@@ -21,8 +21,8 @@ const (
 	// the time to look it up.
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
-	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only
-	// half of the routes map.
+	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only half
+	// of the routes map, so that there is always room for real faults.
 	maxRemembered = 10_000
 	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
@@ -77,7 +77,8 @@ type routeAndReason struct {
 	reason failure.Reason
 }
 
-// failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer, indexed by step number.
+// failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer: step n uses the slot n %
+// recentSteps, and the slot's field number says which step it currently holds.
 type failureCounts struct {
 	steps         [recentSteps]struct{ number, count uint32 }
 	lastFailureAt time.Time
@@ -106,7 +107,7 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 		h.endpoints = map[string]endpointFailure{}
 		h.unroutedHostnames = map[string]time.Time{}
 	}
-	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // the clock may have been set back
+	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // Abs also expires entries after the clock was set back.
 	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.lastFailureAt) })
 	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
 	maps.DeleteFunc(h.unroutedHostnames, func(_ string, at time.Time) bool { return expired(at) })
@@ -120,6 +121,7 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	}
 }
 
+// count adds a group's failures to the counter of its route and reason. It drops them if that needs a new entry and the map is full.
 func (h *failureHistory) count(at time.Time, group failureGroup) {
 	key := routeAndReason{group.Route, group.Reason}
 	if h.routes[key] == nil {
@@ -164,8 +166,8 @@ func (m *Meter) Failures() []failure.Summary {
 	return m.summarizeFailures(maxRemembered)
 }
 
-// summarizeFailures returns at most limit summaries. Recent counts the last five minutes, and Failed only the current window of 30 to
-// 40 seconds. The caller holds m.mu.
+// summarizeFailures returns at most limit summaries. In each summary, Recent counts the failures of the last five minutes, and Failed only
+// those of the last 30 to 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	currentStep := stepOf(m.polledAt)
 	for key, counted := range m.failures.routes {
@@ -188,7 +190,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			totalsInWindow := ring(routeSteps[:]).sumWindow(currentStep)
 			s.Requests = uint64(totalsInWindow.Requests)
 		}
-		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
+		s.Requests = max(s.Requests, s.Failed) // The two counts arrive in separate reports, so Failed can be ahead.
 		if s.Recent > 0 {
 			list = append(list, s)
 		}
@@ -221,7 +223,8 @@ func (m *Meter) WasUnrouted(host string) bool {
 	return found
 }
 
-// sharedFailures returns the failures that this host sends to the other edge hosts of its group, and their size in JSON.
+// sharedFailures returns the failures that this host sends to the other edge hosts of its group, and their size in JSON. It returns as many
+// as fit into 8 KiB.
 func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
 	const maxBytes = 8 << 10
 	for _, s := range m.summarizeFailures(listedFailures) {

@@ -24,7 +24,8 @@ import (
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
 	fetchTimeout = 1500 * time.Millisecond
-	// stepsPerResponse limits the history in one response to half an hour, which leaves more than half of the message for routes.
+	// stepsPerResponse limits the history in one response to half an hour. Messages between hosts have a maximum size, and this limit leaves
+	// more than half of it for routes.
 	stepsPerResponse = hourRingSteps / 2
 	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
@@ -138,8 +139,9 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 	}
 }
 
-// update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
-// those steps were still incomplete at the last update.
+// update brings the copy up to date. One response holds at most stepsPerResponse steps, so update calls fetch repeatedly until it has
+// received the newest step. It starts a few steps before the newest known step, because those steps were still incomplete at the last
+// update.
 func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
 	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
 	for {
@@ -153,7 +155,7 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 			return
 		}
 		mayHaveMore := response.Head.StepCount >= stepsPerResponse
-		madeProgress := s.newestStep >= since
+		madeProgress := s.newestStep >= since // false if a faulty host has sent only older steps, which would loop forever
 		if !mayHaveMore || !madeProgress {
 			return
 		}
@@ -199,7 +201,7 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	// The fetch is not canceled with this caller, because other callers will use the cached result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
-	// Keep every host that has data from the last hour, and mark it as gone. The fetch below clears that mark for current members.
+	// Keep every host that has data from the last hour, and mark it as Unavailable. The fetch below clears that mark for current members.
 	others := map[string]*hostStats{}
 	for name, s := range g.others {
 		if s.newestStep+hourSteps > stepOf(time.Now()) {
@@ -208,7 +210,8 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 			others[name] = s
 		}
 	}
-	// CallAll fails only if the process that knows the group's members is down. Ignore that here, because the status overview reports it.
+	// CallAll runs the function for each other member of the group. It fails only if the VIP process, which knows the members, is down. Ignore
+	// that here, because the status overview reports it.
 	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*hostStats, error) {
 		s := cmp.Or(others[host], new(hostStats))
 		s.update(routeLimit, func(request statsRequest) (group.Message[statsHeader], error) {

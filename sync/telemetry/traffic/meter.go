@@ -20,7 +20,7 @@ const (
 	stepSeconds = 10
 	// windowSteps is the length of the window from which the current figures are computed: the step in progress and the three before it.
 	windowSteps = 4
-	hourSteps   = 3600 / stepSeconds
+	hourSteps   = 3600 / stepSeconds // the number of steps in an hour
 	// hourRingSteps is the size of a ring for one hour of complete steps, the step in progress, and one spare slot.
 	hourRingSteps = hourSteps + 2
 	// maxRoutes limits the memory use to about 50 MiB. Requests for further routes count only toward the host's totals.
@@ -70,8 +70,8 @@ type Meter struct {
 	hour     [hourRingSteps]step           // the host's totals, used as a ring
 	routes   map[string]*[windowSteps]step // by route label; see AppendLabel
 	polledAt time.Time                     // when the proxy was last polled
-	// measuredSeconds is how much of the window has been measured, and is the divisor for rates. It is 30 to 40, depending on how far
-	// the current step has progressed, and less shortly after the start.
+	// measuredSeconds is how much of the window has been measured, and is the divisor for rates. It is normally 30 to 40, depending on how far
+	// the current step has progressed. Shortly after the daemon's start, it is less.
 	measuredSeconds float64
 	measuringSince  time.Time // when measuring began
 	pollErr         error     // the error of the last poll
@@ -108,6 +108,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts) {
 		m.addRecord(currentStep, second, label, c)
 	})
+	// Update measuredSeconds: the time since the window began, or since measuring began if that is later.
 	firstStepOfWindow := int64(currentStep) - windowSteps + 1
 	windowStart := time.Unix(firstStepOfWindow*stepSeconds, 0)
 	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.measuringSince))
@@ -132,7 +133,7 @@ func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
 	if ageInSteps >= windowSteps {
 		return
 	}
-	// While the proxy's queue is nearly full, it sends only the sum of all routes, under this label.
+	// While the proxy's queue is nearly full, the proxy sends only the sum of all routes, under this label. That sum belongs to no route.
 	if string(label) == overflowLabel {
 		return
 	}
@@ -152,7 +153,7 @@ func (m *Meter) recordFetchError(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advanceWindow(now)
-	m.measuredSeconds = max(1, m.measuredSeconds)
+	m.measuredSeconds = max(1, m.measuredSeconds) // It is a divisor, and is still 0 if the first poll fails.
 	m.pollErr = err
 }
 
@@ -178,9 +179,9 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 
 // Traffic holds the statistics of this host or, inside a GroupTraffic, of several hosts.
 type Traffic struct {
-	// Unavailable says why there are no new figures.
+	// Unavailable says why there are no new figures. It is "" if the figures are current.
 	Unavailable string `json:"unavailable,omitempty"`
-	// Now, Busiest and Failing cover the last WindowSeconds: 30 to 40, fewer after a start.
+	// WindowSeconds is the period that Now, Busiest and Failing cover. It is 30 to 40 seconds, or less shortly after the daemon's start.
 	WindowSeconds float64 `json:"windowSeconds"`
 	Now           Figures `json:"now"`
 	Hour          Series  `json:"hour"`
@@ -308,6 +309,7 @@ func (r *ranking) add(route routeCount) {
 	r.top = r.top[:min(len(r.top), r.limit)]
 }
 
+// list returns the ranked routes, each with the result of figures for its label.
 func (r *ranking) list(figures func(label string) Figures) []RouteFigures {
 	list := make([]RouteFigures, len(r.top))
 	for i, route := range r.top {

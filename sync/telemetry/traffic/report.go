@@ -34,7 +34,8 @@ var errTruncatedReport = errors.New("the proxy's report of its traffic ends with
 // that call.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts)) error {
 	var c counts
-	// word reads from the current record, because the loop cuts each finished record off the front of report.
+	// word returns the i-th word of the current record. That record is always at the start of report, because the loop cuts off each finished
+	// record.
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[bytesPerWord*i:]) }
 	for len(report) > 0 {
 		if len(report) < recordBytes || len(report)-recordBytes < int(word(wordLabelLength)) {

@@ -40,7 +40,7 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 		report, err := c.FetchReport(ctx)
 		var failures []failureGroup
 		if len(report) > 0 && c.FetchFailures != nil { // without requests there are no failures, so an idle host saves the call
-			lines, _ := c.FetchFailures(ctx) // a proxy that still runs the code of release 0.4 has no such report
+			lines, _ := c.FetchFailures(ctx) // The error is ignored, because a proxy that still runs release 0.4 has no such report.
 			failures = decodeFailures(lines)
 		}
 		now := time.Now()
@@ -73,8 +73,8 @@ func (m *Meter) load(file string, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advanceWindow(now)
-	// A step holds the request counts of ten seconds, and its Number is the Unix time divided by ten.
-	// Copy the steps of the last hour into the ring buffer m.hour.
+	// A step holds the request counts of ten seconds. Its Number is the Unix time divided by ten, which stepOf computes. Copy the steps of the
+	// last hour into the ring buffer m.hour.
 	for _, s := range steps {
 		if stepOf(now)-s.Number <= hourSteps {
 			slot := ring(m.hour[:]).getOrReset(s.Number)

@@ -91,7 +91,8 @@ func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 	return b
 }
 
-// counts holds request counters, the duration histogram, and bytes transferred. It covers at most 40 seconds, so 32 bits are enough.
+// counts holds request counters, the duration histogram, and the bytes received and sent. ClientErrors counts 4xx responses, and Errors 5xx
+// responses. One value covers at most 40 seconds, so 32 bits are enough.
 type counts struct {
 	Requests     uint32          `json:"Requests"`
 	ClientErrors uint32          `json:"ClientErrors"`
@@ -112,6 +113,7 @@ func (c *counts) add(other *counts) {
 	}
 }
 
+// figures converts the counts of a period of the given length into rates, shares and percentiles.
 func (c *counts) figures(seconds float64) Figures {
 	if c.Requests == 0 {
 		return Figures{}
@@ -142,10 +144,10 @@ func (c *counts) quantile(q float64) float64 {
 			interpolated := lower + (upper-lower)*rank/n // assumes that the durations are spread evenly over the bucket
 			return round(interpolated, 10)
 		}
-		rank = rank - n
+		rank = rank - n // the position among the requests of the remaining buckets
 		lower = upper
 	}
-	return lower // the last bucket has no upper bound
+	return lower // The quantile is in the last bucket, which has no upper bound.
 }
 
 // round rounds x to a multiple of 1/scale. For example, a scale of 10 keeps one decimal.

@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The last octets of the lab's addresses; see Lab.Address. The first two both belong to the test process.
+// These are the last octets of the lab's addresses; see Lab.Address. The test process has two addresses.
 const (
 	TestProcessIP       = 1
 	SecondTestProcessIP = 2
@@ -36,11 +36,11 @@ var labCount atomic.Uint32 //nolint:gochecknoglobals // the labs of a process ne
 
 // Lab is one Ethernet segment with its hosts.
 type Lab struct {
-	Dir string
-	LAN *netns.LAN
+	Dir string     // a temporary folder for the files that all hosts share
+	LAN *netns.LAN // the Ethernet segment
 	// Proxy has extra keys for the section "proxy" of headgate.yaml, such as "workerProcesses: 4". A test may replace them before Start.
 	Proxy string
-	// VIP has the same for the section "vip".
+	// VIP has extra keys for the section "vip" of headgate.yaml, in the same form.
 	VIP string
 	// Preempt gives the first host the highest priority, and lets it take the VIP back.
 	Preempt bool
@@ -92,10 +92,10 @@ func (l *Lab) Listen(lastOctet byte, port uint16) net.Listener {
 
 // Host is a gateway host. The hosts of a lab are named a, b, c and so on.
 type Host struct {
-	*product.Gateway
-	*labhost.Host
-	Address netip.Addr
-	VIPLog  *product.Log // the log of the process that manages the VIP; nil if there is only one host
+	*product.Gateway // the host's headgate daemon and its nginx
+	*labhost.Host    // the machine, with its name and network namespace
+	Address          netip.Addr
+	VIPLog           *product.Log // the log of the process that manages the VIP; nil if there is only one host
 
 	t       testing.TB
 	stopVIP func()
@@ -105,7 +105,7 @@ type Host struct {
 func (l *Lab) groupSettings(h *Host, index int, members []string) string {
 	preemption := "nopreempt: true"
 	if l.Preempt {
-		preemption = fmt.Sprint("priority: ", 150-index)
+		preemption = fmt.Sprint("priority: ", 150-index) // The first host has the highest priority.
 	}
 	return fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
 		"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",

@@ -14,7 +14,7 @@ type Capacity struct {
 }
 
 const (
-	// minStateBytes is 15 times the estimated size of 10,000 hosts with 50,000 routes.
+	// minStateBytes is the lowest value of Capacity.StateBytes. It is 15 times the estimated size of 10,000 hosts with 50,000 routes.
 	minStateBytes = 512 << 20
 	// The proxy's state may grow to stateGrowthFactor times the configured memory, or to minStateBytes if that is more.
 	stateGrowthFactor = 16

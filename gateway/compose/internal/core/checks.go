@@ -22,12 +22,12 @@ import (
 // ChecksOfObject returns the fingerprint of the checks that apply to all paths of a parsed Kubernetes object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
 	checks := fingerprintChecks(v.AccessFingerprint, v.FailClosedReason, v.IPAllowList)
-	if checks == "" || checks == st.CommonChecksIn(v.Class) {
+	if checks == "" || checks == st.CommonChecksIn(v.Class) { // The common checks must compare as equal in all namespaces.
 		return checks
 	}
 	checks = v.Meta.Namespace + "/" + checks // The same Secret name means different credentials in another namespace.
 	if st.hasOnlyBans(v) {
-		return protection.Entry(checks, claim.Bans) // appends a mark, by which comparisons recognize these weaker checks
+		return protection.Entry(checks, claim.Bans) // appends a mark, so that comparisons can tell that these checks are only bans
 	}
 	return checks
 }
@@ -41,22 +41,24 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 	if !hasBan || hasUnenforceableCheck {
 		return false
 	}
-	// The field IPAllowList also holds a pure deny-list. A real allow-list is more than a ban, unless it is the common one.
+	// Despite its name, IPAllowList can hold a pure deny-list, and OnlyDenyList is then set. A real allow-list is more than a ban, unless it
+	// is the common allow-list.
 	if v.IPAllowList != nil && !v.OnlyDenyList {
 		if common.IPAllowList == nil || v.IPAllowList.ID != common.IPAllowList.ID {
 			return false
 		}
 	}
 	if v.AccessFingerprint == common.ChecksFingerprint {
-		return true // Any deny rules belong to the common checks.
+		return true // The object adds no check besides an IP deny-list. If it has deny rules, they are part of the common checks.
 	}
-	// AccessFingerprint joins the fingerprints of all checks except the IP list. Cut out that of the deny rules, and see what is left.
+	// AccessFingerprint is the concatenated fingerprints of all checks except the IP list. Cut out the fingerprint of the deny rules. The
+	// object has only bans if nothing is left, or only the common checks.
 	otherChecks := strings.Replace(v.AccessFingerprint, v.DenyRulesFingerprint, "", 1)
 	return otherChecks == "" || otherChecks == common.ChecksFingerprint
 }
 
-// fingerprintChecks hashes all access control of an object. It returns "" if there is none. A check that cannot be enforced counts too,
-// so that the object's paths remain protected. It is represented by the text that says why it cannot be enforced.
+// fingerprintChecks hashes all access control of an object. It returns "" if there is none. A check that cannot be enforced counts too, so
+// that the object's paths remain protected. failClosedReason, which says why that check cannot be enforced, represents it in the hash.
 func fingerprintChecks(checks, failClosedReason string, ipList *model.IPAllowList) string {
 	if checks == "" && failClosedReason == "" && ipList == nil {
 		return ""
@@ -77,7 +79,7 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // checksWithoutPolicies returns the checks of a path that do not come from policies. The checks of an Ingress apply to the whole
 // object, whereas each rule of a Gateway API route has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
-	isIngress := !e.Served.DependsOnOtherObjects // a Gateway API route is "derived", because it also depends on its Gateway
+	isIngress := !e.Served.DependsOnOtherObjects // Only Gateway API routes have this flag, because they depend on their Gateway.
 	if isIngress {
 		// e.AccessFingerprint is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an
 		// IP list.
@@ -97,7 +99,7 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 // OldGatewayProtectedMorePaths reports whether the gateway that headgate replaces applied a route's checks to more paths than the route
 // matches in headgate. For example, Traefik's prefix /admin also protects /admin.php.
 func (st *State) OldGatewayProtectedMorePaths(r *model.Route) bool {
-	if !st.Options.MigrationMappings.FollowOldGateway { // the setting followOldGateway
+	if !st.Options.MigrationMappings.FollowOldGateway { // The setting followOldGateway is off.
 		return false
 	}
 	if r.Match.Path.Type != model.PathPrefix {
@@ -110,7 +112,8 @@ func (st *State) OldGatewayProtectedMorePaths(r *model.Route) bool {
 	if e == nil || !e.Parsed.AssumesStringPrefixes { // The object was not written for such a gateway.
 		return false
 	}
-	// The route does not tell how its prefix was written, so look in the object. Only /admin matches /admin.php, and /admin/ does not.
+	// The old gateway's prefix /admin matched /admin.php, but its prefix /admin/ did not. The route does not tell which of the two was
+	// written, so search the object for the form without the slash.
 	withoutSlash := strings.TrimRight(r.Match.Path.Value, "/")
 	return slices.ContainsFunc(e.Parsed.Hosts, func(h claim.Host) bool {
 		return slices.ContainsFunc(h.Paths, func(p claim.Path) bool { return p.Value == withoutSlash })
@@ -125,7 +128,8 @@ func HashOfTexts(texts ...string) string {
 // SetProtectedServices records which Services are behind the protected paths of an object, replacing its previous list. Such a Service must
 // not serve custom error pages: the proxy forwards a rejected request to the error page's Service, which would bypass the check.
 func (in *Inputs) SetProtectedServices(e *Entry, services []snapshot.Key) {
-	// Mark a Service as changed when it gains its first protected route or loses its last one.
+	// in.ProtectedServices counts, for each Service, the objects that protect a path to it. Add the new list, and then subtract the previous
+	// list. Mark a Service as changed when it gains its first such object or loses its last one.
 	for _, key := range services {
 		in.ProtectedServices[key]++
 		if in.ProtectedServices[key] == 1 {
@@ -158,12 +162,13 @@ type TrustedHeader struct {
 // SetTrustedHeaders records which identity headers an object sends to which Services, replacing its previous
 // entries in Inputs.TrustedHeaders.
 func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}) {
-	for t := range headers {
+	for t := range headers { // in.TrustedHeaders counts, for each Service and header, the objects that send it.
 		if in.TrustedHeaders[t.Service] == nil {
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
 		in.TrustedHeaders[t.Service][t.IdentityHeader]++
-		// Routes that depend on the Service's trusted headers are registered under KeyOfTrust. Marking that key has them rebuilt.
+		// KeyOfTrust is an artificial Service key, on which the routes depend that use this Service's trusted headers. Marking that key as dirty
+		// rebuilds those routes.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.

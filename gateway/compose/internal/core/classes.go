@@ -15,7 +15,7 @@ import (
 // default IP allow-list.
 type commonAccess struct {
 	restrictions claim.Restrictions
-	// checks is a fingerprint of those restrictions. A route with the same fingerprint (model.Route.Checks) has no others.
+	// checks is a fingerprint of those restrictions. If a route's model.Route.Checks equals it, the route has no further restrictions.
 	checks string
 }
 
@@ -23,7 +23,7 @@ type commonAccess struct {
 func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess {
 	var r claim.Restrictions
 	for _, source := range sources {
-		if restricter, ok := source.(claim.Restricter); ok {
+		if restricter, ok := source.(claim.Restricter); ok { // Only a source with global access control implements Restricter.
 			r = restricter.Restrictions(class)
 		}
 	}
@@ -43,8 +43,8 @@ func (st *State) commonAccessIn(class model.ClassName) commonAccess {
 // CommonChecksIn identifies the global access checks of an Ingress class. Each class can set different checks in its ConfigMap.
 func (st *State) CommonChecksIn(class model.ClassName) string { return st.commonAccessIn(class).checks }
 
-// PoliciesOf returns the policies that the configuration applies to the objects of a class in ingressClasses. Pass "" for all other
-// objects.
+// PoliciesOf returns the policies that headgate.yaml attaches to the objects of a class: the global policies, followed by those of the
+// class. listedClass is a class that headgate.yaml lists under ingressClasses. Pass "" for the objects of all other classes.
 func (o *Options) PoliciesOf(listedClass string) []edgepolicy.Default {
 	if classPolicies := o.ClassPolicies[listedClass]; len(classPolicies) > 0 {
 		return slices.Concat(o.Policies, classPolicies)
@@ -71,7 +71,7 @@ func (l *listedClasses) Set(key claim.Key, class string) {
 	if class == "" {
 		delete(l.byIngress, key.Key)
 	} else {
-		collection.Store(&l.byIngress, key.Key, class)
+		collection.Store(&l.byIngress, key.Key, class) // creates the map if it is nil
 	}
 }
 

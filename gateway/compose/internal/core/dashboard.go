@@ -14,7 +14,8 @@ import (
 
 // Dashboard lets one namespace publish the daemon's own dashboard. The zero value publishes nothing.
 type Dashboard struct {
-	// Service is the Service that stands for the dashboard. Address becomes its only endpoint, although it is a loopback address.
+	// Service is the Service to which routes send the dashboard's requests. Address becomes its only endpoint. That is an exception, because
+	// Address is a loopback address, and those are normally refused as endpoints.
 	Service snapshot.Key `json:"Service"`
 	// Address is set only while the daemon listens on it, so that another program's port is never published.
 	Address netip.AddrPort `json:"Address"`
@@ -35,6 +36,6 @@ func (d Dashboard) ExcludesNamespaceOf(v *versions.Version) bool {
 
 // Conflict returns the problem to report for an object that uses the reserved hostname.
 func (d Dashboard) Conflict(v *versions.Version) problem.Problem {
-	return v.Problem("", problem.HostConflict, fmt.Sprintf(
+	return v.Problem("", problem.HostConflict, fmt.Sprintf( // "" means that the problem concerns no particular field.
 		"host %q is reserved for the dashboard of the gateway, so the %s is not served; write another host", d.Host, v.Kind))
 }

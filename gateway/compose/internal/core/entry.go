@@ -26,9 +26,11 @@ type Entry struct {
 
 	// Parsed is the version that the source has read from the snapshot.
 	Parsed *versions.Version
-	// Served is Parsed or the last good version, with its policies attached. It is nil if the object is not ours.
+	// Served is the version that gets requests: either Parsed or the last good version, with its policies attached. It is nil if Ours is
+	// false.
 	Served *versions.Version
-	// Newest is the newest version, with its policies attached. Its access control counts even if it is too broken to be served.
+	// Newest is the newest version, with its policies attached. That is Parsed, unless a later edit of the manifest could be read only in
+	// part. The access control of Newest counts even if that version is too broken to be served.
 	Newest *versions.Version
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
@@ -49,30 +51,32 @@ type Entry struct {
 	QuotaVerdict fairshare.Verdict
 }
 
-// AsksForTLS reports whether the served version of an Ingress has an entry in spec.tls, even one that names none of its hosts.
+// AsksForTLS reports whether the served version of an Ingress has any entry in spec.tls. That includes the entries in UnmatchedTLS, which
+// name none of the Ingress's hosts.
 func (e *Entry) AsksForTLS() bool {
 	return len(e.Served.IngressTLS.TLS)+len(e.Served.IngressTLS.UnmatchedTLS) > 0
 }
 
 // ReapplyQuota makes the paths of an object return 503 if it exceeds its memory quota. Call it after the object has been re-evaluated,
-// which resets Closed.
+// because that resets ClosedReason.
 func (e *Entry) ReapplyQuota() {
 	if e.QuotaVerdict == fairshare.Closed && e.ClosedReason == "" {
-		e.ClosedReason = OverMemoryQuota // The "state" is the configuration in the proxy's shared memory.
+		e.ClosedReason = OverMemoryQuota
 	}
 }
 
 // Outcome says what is served while the newest version of an Ingress is invalid.
 func (e *Entry) Outcome() problem.Outcome {
 	switch {
-	case e.Served.Meta != e.Parsed.Meta: // An older version is served.
+	case e.Served.Meta != e.Parsed.Meta: // Each version has its own Meta pointer, so an older version is served.
 		return problem.LastGoodServed
-	case e.Served.Canary != nil:
+	case e.Served.Canary != nil: // An invalid canary Ingress gets no share of the requests.
 		return problem.CanaryUnused
 	case e.ClosedReason != "":
 		return problem.ObjectClosed
 	}
-	return problem.RegexClosed // Only the paths with an unusable regex return 503.
+	// The edited version itself is served, so the error is an unusable regex. Only the paths of that regex return 503.
+	return problem.RegexClosed
 }
 
 // CompareAge puts the oldest object first.
@@ -80,8 +84,8 @@ func CompareAge(a, b *Entry) int { return claim.CompareAge(a.Parsed.Claim, b.Par
 
 // objectKeySet is a set of object keys, grouped by kind. It batches changes until Sorted is called.
 type objectKeySet struct {
-	lists   map[string][]snapshot.Key
-	changes map[string]map[snapshot.Key]bool // true adds a key, false removes it
+	lists   map[string][]snapshot.Key        // the sorted keys of each kind, as of the last call of Sorted
+	changes map[string]map[snapshot.Key]bool // the changes since then, by kind; true adds a key, and false removes it
 }
 
 // Set adds an object to the set if ours is true, and otherwise removes it.

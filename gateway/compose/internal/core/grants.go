@@ -43,7 +43,8 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
 	snapshot.EachChange(in.LastSnapshot.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
-		// Dependencies on the grants of a namespace are tracked like those on Services, under a special key.
+		// KeyOfGrants is an artificial Service key. Whatever depends on the grants of a namespace lists that key among its Services, so marking
+		// the key as dirty rebuilds it.
 		in.DirtyServices[KeyOfGrants(key.Namespace)] = struct{}{}
 	})
 }

@@ -16,8 +16,8 @@ import (
 // Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt. For
 // example, editing an Ingress for shop.example.com puts that host into DirtyHosts, so that unrelated hosts need no rebuild.
 //
-// An Entry has two versions of one object. Parsed is the version in the snapshot. Served is the version in effect, which is the last
-// good version if that replaces an invalid edit.
+// An Entry holds several versions of one object. Parsed is the version in the snapshot. Served is the version in effect: usually Parsed,
+// but the last good version while Parsed is invalid.
 type Inputs struct {
 	LastSnapshot   *snapshot.Snapshot   // the snapshot that was read most recently
 	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
@@ -42,7 +42,7 @@ type Inputs struct {
 	ProtectedServices map[snapshot.Key]int
 	// TrustedHeaders counts, for each Service, the objects that send it an identity header, such as the user's name after a login.
 	TrustedHeaders map[snapshot.Key]map[IdentityHeader]int
-	// The embedded struct tracks how much proxy memory all objects need.
+	// memoryDemand tracks how much proxy memory all objects need.
 	memoryDemand
 	// OurObjects lists the keys of the objects that are meant for this gateway.
 	OurObjects objectKeySet
@@ -55,9 +55,9 @@ type Inputs struct {
 
 	// WithRegexes holds the objects that contain a regex. ServingLastGood holds the objects of which an older version is served.
 	WithRegexes, ServingLastGood map[*Entry]struct{}
-	// WithStreams holds the objects that have TCP or UDP streams or request addresses, even if they belong to another controller.
+	// WithStreams holds the objects that have TCP or UDP streams or that ask for IP addresses, even if they belong to another controller.
 	WithStreams  map[*Entry]struct{}
-	DirtyStreams bool
+	DirtyStreams bool // set if one of those objects has changed
 
 	// DirtyEntries holds the objects whose served version must be chosen again. The sets below hold the other changes of this build.
 	DirtyEntries   map[*Entry]struct{}
@@ -104,7 +104,7 @@ func (in *Inputs) unindexAliases(e *Entry, host *claim.Host) {
 	}
 }
 
-// MarkAliasesDirty marks the aliases of all hosts that are to be built again.
+// MarkAliasesDirty adds the aliases of all dirty hosts to DirtyHosts, so that an alias is rebuilt together with its original host.
 func (in *Inputs) MarkAliasesDirty() {
 	if len(in.AliasClaimsByHost) == 0 {
 		return
@@ -160,7 +160,7 @@ func (in *Inputs) UpdateVersionIndexes(e *Entry) {
 	collection.Mark(in.WithRegexes, e, e.Parsed.HasRegexes() || lastGoodHasRegexes)
 }
 
-// ReplaceEndpointSlice replaces one version of an EndpointSlice by another. Either may be nil. The index byService is a parameter
+// ReplaceEndpointSlice replaces the EndpointSlice old by slice in the index byService. Either slice may be nil. The index is a parameter,
 // because each Kubernetes cluster has its own.
 func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
 	if old != nil {
@@ -186,7 +186,7 @@ func (in *Inputs) AddToIndexes(e *Entry) {
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
-	if e.Served == nil || e.QuotaVerdict == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
+	if e.Served == nil || e.QuotaVerdict == fairshare.Omitted { // The object is not meant for this gateway, or exceeds the memory quota.
 		return
 	}
 	if e.Served.IsHTTPOrGRPCRoute() {
@@ -235,12 +235,14 @@ func (in *Inputs) RemoveFromIndexes(e *Entry) {
 	}
 }
 
-// UpdateProviders marks the policies whose identity provider has new keys or a new state.
+// UpdateProviders stores the current identity providers. If a provider has new keys or a new state, it marks the policies that use that
+// provider for rebuilding.
 func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
-		collection.PutOrDelete(in.Providers, key.Name, p)
-		// A policy lists its provider among the Services that it depends on, under a made-up key. So this marks those policies.
+		collection.PutOrDelete(in.Providers, key.Name, p) // key.Name is the provider's ID, and p is nil if the provider is gone.
+		// KeyOfProvider is an artificial Service key. A policy lists that key among the Services that it depends on, so marking the key as dirty
+		// rebuilds the policy.
 		in.DirtyServices[key] = struct{}{}
 	})
 }

@@ -64,12 +64,12 @@ func sizeOfGatewayRoute(v *versions.Version) (size memorySize) {
 
 // HostSize estimates the memory that an object needs for one host, without aliases.
 func HostSize(v *versions.Version, host *claim.Host) memorySize {
-	const perRoute, perClosedRoute = 512, 256
+	const perRoute, perClosedRoute = 512, 256 // the fixed bytes of each route
 	size := memorySize{WhenServed: EmptyHostBytes, WhenClosed: EmptyHostBytes}
 	if host.Fallback != nil { // the default backend
 		size.WhenServed += int64(host.Fallback.Filters.Bytes)
 	}
-	// The filters for requests that match no path count only if one of them can respond without a backend.
+	// UnmatchedFilters are for the requests that match no path. They are only sent to the proxy if one of them can respond without a backend.
 	if v.UnmatchedFilters != nil && RespondingFilters(v.UnmatchedFilters.List) != nil {
 		size.WhenServed += int64(v.UnmatchedFilters.Bytes)
 	}
@@ -84,8 +84,8 @@ func HostSize(v *versions.Version, host *claim.Host) memorySize {
 		rewriteBytes := escapingFactor * len(p.Filters.Rewrite.Text)
 		size.WhenServed += int64(perRoute + pathBytes + cookiePathBytes + rewriteBytes + p.Filters.Bytes)
 		size.WhenClosed += int64(perClosedRoute + pathBytes)
-		// A route that fails closed must still match the same requests. So both sizes include its match conditions, such as headers,
-		// and the prefixes that it leaves to other namespaces.
+		// A route that fails closed must still match the same requests. So both sizes include its match conditions (p.When), such as headers, and
+		// the path prefixes that it leaves to other namespaces (p.DelegatedPrefixes).
 		const bytesPerConditionCharacter = 4
 		conditions := int64(bytesPerConditionCharacter*len(p.When.String()) + p.DelegatedPrefixes.Size())
 		size.WhenServed += conditions
@@ -111,11 +111,12 @@ func (in *Inputs) SetMemorySize(e *Entry, size memorySize) {
 	e.Size = size
 }
 
-// OverMemoryQuota is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
+// OverMemoryQuota is the reason that is reported if an object fails closed because its namespace exceeds its share of the proxy's memory.
 const OverMemoryQuota = "the memory of the proxy has no room for it"
 
 // backendConnectionBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery). Equal TLS
-// settings are stored only once, so the function skips those in countedTLS, and adds the others to it.
+// settings are stored only once. So the function skips the TLS settings that are already in countedTLS, and adds the ones that it counts to
+// that set.
 func backendConnectionBytes(paths []claim.Path, countedTLS map[model.BackendTLSID]bool) (settingsBytes, tlsBytes int64) {
 	const bytesPerBackend, serverNamesBytes = 1024, 2048
 	count := func(d *model.Delivery) {
@@ -144,8 +145,8 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
 	}
-	// Include the snippet if it responds to some requests itself or rewrites their path. Adapt the copy to a route that matches every
-	// path and has no backend.
+	// Include the snippet if it responds to some requests itself, or rewrites their path. f is a copy, so it can be adapted to the route for
+	// unmatched requests, which matches every path and has no backend.
 	if f, _ := model.FilterOf[snippet.Filter](list); f.AffectsRouting {
 		f.Path = "/"
 		f.PathType = model.PathPrefix
@@ -156,5 +157,6 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 }
 
 // AliasAllowance is the extra memory that an Ingress is charged for each alias. An alias copies the whole host, including the paths of
-// other Ingresses. Those may take up to this many bytes, which is enough for about a hundred paths.
+// other Ingresses. The allowance pays for those other paths. They may take up to this many bytes, which is enough for about a hundred
+// paths.
 const AliasAllowance = 64 << 10

@@ -24,7 +24,7 @@ type Options struct {
 	Sources []claim.Source `json:"Sources"`
 	// AllowLoopback accepts loopback addresses as upstream addresses.
 	AllowLoopback bool `json:"AllowLoopback"`
-	// Deny refuses more networks as upstream addresses; Allow makes exceptions (see reach.Config).
+	// Deny lists further networks that are refused as upstream addresses. Allow lists exceptions (see reach.Config).
 	Deny  []netip.Prefix `json:"Deny"`
 	Allow []netip.Prefix `json:"Allow"`
 	// The addresses of this host, of the Kubernetes API servers and of the VIPs are refused as upstream addresses.
@@ -50,7 +50,7 @@ type Options struct {
 	SharedConfigMaps []snapshot.Key `json:"SharedConfigMaps"`
 	// RequireReferenceGrants demands a ReferenceGrant if an ExternalName or a URL points to a Service in another namespace.
 	RequireReferenceGrants bool `json:"RequireReferenceGrants,omitzero"`
-	// Policies apply to all Ingresses and routes of their namespaces.
+	// Policies are the EdgePolicies that headgate.yaml attaches. Each entry selects the Ingresses and routes to which its policy applies.
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
 	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
@@ -87,8 +87,9 @@ type Options struct {
 	// DefaultReachMode says how pods are reached if their Service has no annotation for that. For example, it can allow
 	// only pod IPs or NodePorts.
 	DefaultReachMode model.ReachMode `json:"Reach"`
-	// ReconnectTimeout is a short connect timeout after which the proxy opens a new connection. It helps if a NodePort has sent the first
-	// connection to a dead pod. It applies to the upstreams for which the daemon probes whether to use pod IPs or NodePorts.
+	// ReconnectTimeout is a short connect timeout, after which the proxy gives up on a connection and opens a new one. That helps if a
+	// NodePort has sent the first connection to a dead pod. It applies only to the upstreams for which the daemon chooses between pod IPs and
+	// NodePorts by probing.
 	ReconnectTimeout time.Duration `json:"Reconnect"`
 	// ProfileName returns the name of a profile in nginx.conf. If nginx rejects a location, that name identifies the faulty profile.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
@@ -126,15 +127,15 @@ type Defaults struct {
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries defaults to 3. Retry.NonIdempotent is always copied from Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
-	// ExplicitReadTimeout is true if the administrator has explicitly set Timeouts.Read to its default of 60 s. That differs from
-	// leaving it unset, which allows a streamed response of a Gateway API route to be idle for an hour.
+	// ExplicitReadTimeout is true if the administrator has explicitly set Timeouts.Read to its default of 60 s. The difference matters for
+	// Gateway API routes: if the timeout is left unset, their streamed responses may be idle for an hour.
 	ExplicitReadTimeout bool `json:"ExplicitReadTimeout,omitzero"`
 	// ExplicitBuffering is true if the administrator has asked for request buffering on all Ingresses. A body that does not fit on the
 	// disk is then refused instead of streamed.
 	ExplicitBuffering bool `json:"ExplicitBuffering,omitzero"`
 }
 
-// withFallbacks replaces zero values by the built-in defaults.
+// withFallbacks replaces zero values by the built-in defaults. p is the default profile, which supplies Retry.NonIdempotent.
 func (d Defaults) withFallbacks(p model.Profile) Defaults {
 	if d.Timeouts.Connect <= 0 {
 		d.Timeouts.Connect = connectTimeout

@@ -15,7 +15,8 @@ import (
 // protected, for example with a login. Most installations have no such hosts.
 type GapWatch struct {
 	// Suspects are the hosts that may have a gap, for one of these reasons:
-	//   - A route exists only in the last good version of an object, which is still served because the newest version is invalid.
+	//   - The host has a route that exists only in the last good version of an object. That version is still served, because the newest
+	//     version is invalid.
 	//   - A protected prefix matched more paths in the gateway product that headgate replaces: there, /admin also covered /admin.php.
 	//   - A protected rule gets no requests, because another rule has the same match and takes precedence.
 	Suspects map[model.HostKey]struct{}
@@ -55,8 +56,8 @@ type Orders struct {
 	ByIngressHost map[model.HostKey]claim.Order // the orders of Ingresses
 	Sorted        []claim.Order                 // all accepted orders, including those of Gateways
 	Stale         bool                          // set if Sorted must be computed again
-	// MayConflict is set while there are Gateways. One namespace may then order a certificate for a hostname that belongs to a route
-	// in another namespace.
+	// MayConflict is set while there are Gateways. Only then can one namespace order a certificate for a hostname that belongs to a route in
+	// another namespace.
 	MayConflict bool
 }
 

@@ -13,7 +13,7 @@ import (
 type ProblemSet struct {
 	byScope   map[scope][]problem.Problem
 	refCounts map[problem.Problem]int      // how many times each problem is reported
-	changes   map[problem.Problem]struct{} // problems added or removed since sorted was updated
+	changes   map[problem.Problem]struct{} // the problems that were added or removed since List last updated sorted
 	sorted    []problem.Problem
 }
 
@@ -55,7 +55,7 @@ func (s *ProblemSet) Set(step, name string, problems []problem.Problem) {
 // List returns all problems, sorted and without duplicates. The slice is never modified afterwards.
 func (s *ProblemSet) List() []problem.Problem {
 	if len(s.changes) > 0 {
-		// Insert the changed problems that are still reported, and remove the others.
+		// MergeSorted updates the sorted list. It asks keepIfReported about each changed problem, and then inserts or removes that problem.
 		keys := slices.SortedFunc(maps.Keys(s.changes), errorsFirst)
 		keepIfReported := func(p problem.Problem) (_ problem.Problem, keep bool) { return p, s.refCounts[p] > 0 }
 		s.sorted = collection.MergeSorted(s.sorted, keys, errorsFirst, keepIfReported)

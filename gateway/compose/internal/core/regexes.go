@@ -48,6 +48,7 @@ func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 		case !checked:
 			return "the proxy has not yet checked the regular expressions of the match", false
 		case compileError != "":
+			// Package redact removes secrets, because the pattern may contain one, and so may the compile error.
 			return fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(redact.Pattern(pattern)),
 				redact.RegexError(pattern, compileError)), true
 		}

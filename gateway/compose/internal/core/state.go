@@ -27,7 +27,7 @@ type State struct {
 	DefaultProfile model.Profile
 	// DeniedAddresses lists the addresses that no request may be sent to.
 	DeniedAddresses *reach.DenyList
-	// RegexVerdicts has, for each regular expression that the proxy has compiled, its error or "".
+	// RegexVerdicts maps each regular expression that the proxy has checked to its compile error, or to "" if it is valid.
 	RegexVerdicts map[string]string
 
 	Inputs      Inputs // the Kubernetes objects, and the changes since the last build
@@ -46,8 +46,8 @@ func New(o Options) *State {
 	profile := o.Settings.DefaultProfile
 	profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes) // the size limit of request bodies
 	o.Listeners = SortedListeners(o.Listeners)
-	o.Defaults = o.Defaults.withFallbacks(profile)
-	common := commonAccessOf(o.Sources, "") // "" stands for the Ingress classes without dedicated addresses.
+	o.Defaults = o.Defaults.withFallbacks(profile) // replaces unset values by the built-in defaults
+	common := commonAccessOf(o.Sources, "")        // "" stands for the Ingress classes without dedicated addresses.
 	classAccess := map[model.ClassName]commonAccess{}
 	for _, class := range o.Settings.Classes {
 		classAccess[class.Name] = commonAccessOf(o.Sources, class.Name)

@@ -10,8 +10,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Unit is the smallest thing that an incremental build rebuilds. If Object is empty, it is one host with the paths of all its
-// Ingresses. Otherwise it is one Gateway API route with all its hosts, or one EdgePolicy.
+// Unit is the smallest thing that an incremental build rebuilds. It is one of three things. If Object is empty, it is one host with the
+// paths of all its Ingresses. If Object starts with policyPrefix ("#"), it is one EdgePolicy. Otherwise it is one Gateway API route with
+// all its hosts.
 type Unit struct {
 	Host   model.HostName
 	Class  model.ClassName // the Ingress class of Host; the same hostname can exist once in each class that has its own addresses
@@ -47,7 +48,7 @@ func (in *Inputs) MarkUnit(u Unit) {
 	} else if u.Object != "" {
 		in.DirtyRoutes[u.Object] = struct{}{}
 	} else {
-		hostKey := u.Host.In(u.Class)
+		hostKey := u.Host.In(u.Class) // combines the hostname and the class into a model.HostKey
 		in.DirtyHosts[hostKey] = struct{}{}
 	}
 }

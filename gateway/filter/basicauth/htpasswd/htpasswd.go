@@ -37,16 +37,17 @@ var (
 
 // Format says how a Secret holds its users.
 type Format struct {
-	// Map means that each key of the Secret is a user, whose value is the hash. Otherwise the entry Key has a line for each user.
+	// Map is true if each key of the Secret is a user name, and its value is that user's hash. If Map is false, one key of the Secret holds a
+	// file with a line for each user.
 	Map bool
-	// Key names the entry of the Secret that holds the file. If it is "", FileKey is used.
+	// Key is the key of the Secret that holds that file. If it is "", FileKey is used.
 	Key string
 	// Digest means that entries have the form "user:realm:hash". Only the users of Realm are read.
 	Digest bool
 	Realm  string
 }
 
-// IsEntry reports whether a value of a Secret looks like one user's hash, as in a Format with Map.
+// IsEntry reports whether a value of a Secret looks like the hash of a single user. A Secret in the Map format has such values.
 func IsEntry(value []byte) bool {
 	text := strings.TrimSpace(decode(value))
 	hash, _, _ := strings.Cut(text, ":")
@@ -63,7 +64,7 @@ func IsFile(value []byte) bool {
 		line = strings.TrimSpace(line)
 		if line != "" && line[0] != '#' {
 			_, hash := Format{}.parseLine(line)
-			return strings.ContainsAny(hash, "${") // all hashes but DES start with one of these
+			return strings.ContainsAny(hash, "${") // Every hash except DES starts with "$" or "{".
 		}
 	}
 	return false
@@ -93,8 +94,8 @@ func decode(data []byte) string {
 	return string(text)
 }
 
-// Read returns the hashes by user, or by "user:realm" for Digest. As in nginx, only the first entry of a user counts. If there are
-// both hashes and an error, some entries were left out.
+// Read returns the hashes by user, or by "user:realm" if f.Digest is set. As in nginx, only the first entry of a user counts. Read can
+// return both hashes and an error: the hashes are then those of the valid lines, and the error describes the first invalid line.
 func Read(data map[string][]byte, f Format) (map[string]string, error) {
 	lines, err := f.lines(data)
 	if err != nil {

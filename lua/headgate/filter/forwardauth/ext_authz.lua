@@ -27,7 +27,8 @@ local function must(value, err)
     return value or error(err, 0)
 end
 
---- Report whether a server may make an edit. It may not change headers that control framing or routing.
+--- Report whether a server may make an edit. It may not change the headers in NOT_PASSED, which describe the client's connection or body,
+-- nor CDN-Loop, which detects request loops.
 local function is_allowed_edit(edit)
     local lower_name = edit[NAME]:lower()
     local is_valid_name = lower_name:find("^[%w!#$%%&'*+.^_`|~-]+$")
@@ -60,8 +61,8 @@ function _M.rejection_header_edits(response)
     return edits
 end
 
---- Return the request's headers for the server. Headers that describe the original request, such as X-Forwarded-Host, are trusted by
--- the server. So their values come only from the gateway or the route's header edits, never from the client.
+--- Return the request's headers as the authorization server should see them. The server trusts the headers that describe the original
+-- request, such as X-Forwarded-Host. So their values come only from the gateway or the route's header edits, never from the client.
 local function sanitized_headers(check, r)
     local get = r.get -- reads an nginx variable
     local all = headers.all(r)
@@ -69,8 +70,8 @@ local function sanitized_headers(check, r)
     for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
         overrides[name] = false -- false removes the header
     end
-    -- With trusted proxies (the listener "forwarded"), $headgate_port may come from a request header. Drop the port unless it equals
-    -- the port that the gateway itself has determined.
+    -- On the listener "forwarded", the gateway is behind trusted proxies, and $headgate_port may come from the request's X-Forwarded-Port.
+    -- Remove that header unless its port equals $headgate_own_port, which the gateway has determined itself.
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
@@ -124,8 +125,9 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- Return one fingerprint for each server. The router compares fingerprints to tell whether two routes have the same protection.
--- Header edits before a check can change the server's decision, so the ID of the route's edits is then part of the fingerprint.
+--- Describe the filter's checks for the router, with one fingerprint for each server. The router compares fingerprints to tell whether two
+-- routes have the same protection. If the route edits headers before a check, those edits can change the server's decision. The ID of the
+-- route's edits is then part of the fingerprint.
 function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
@@ -135,6 +137,7 @@ function _M.checks(conf, route, serialize)
     return unpack(fingerprints)
 end
 
+--- Create the hooks. `pdk` is the proxy's interface for filters: pdk.get reads an nginx variable, and pdk.call sends a subrequest.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
@@ -144,8 +147,8 @@ function _M.new(pdk)
     --   { status, body, response_edits } for a rejection
     local function call_server(check, r, body)
         r:refresh() -- the configuration may have changed during an earlier check
-        local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
-        -- $hg_loop is the next CDN-Loop header. It is empty if the request has passed through headgate too often.
+        local upstream = must(r:upstream(check.to.upstream), "it has no endpoints") -- In these messages, "it" is the server.
+        -- $hg_loop is the value of CDN-Loop for the next hop. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and grpc_protocol or http_protocol
         -- target.of returns the normalized path and query. check.path, if set, changes the path for the server.
@@ -157,7 +160,7 @@ function _M.new(pdk)
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
         request.body = subrequest.body
-        request.repeatable = true -- safe to send again despite a body
+        request.repeatable = true -- The request may be retried, even if it has a body.
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
         -- Calls with HTTP/2 or verified TLS go through an internal proxy in nginx, and request.through is then set. That proxy responds
@@ -166,7 +169,7 @@ function _M.new(pdk)
             response = must(pdk.call(upstream, request))
         end
         local result = protocol.parse_response(check, response)
-        validate_edits(result.request_edits or EMPTY, r.ext_authz)
+        validate_edits(result.request_edits or EMPTY, r.ext_authz) -- r.ext_authz has the request's running totals; see hooks.access
         validate_edits(result.response_edits, r.ext_authz)
         return result
     end
@@ -215,7 +218,7 @@ function _M.new(pdk)
         -- run_check appends the servers' response edits to this list, and hooks.header applies them. To save a table for each request,
         -- the list also carries the two totals for validate_edits.
         r.ext_authz = { edit_count = 0, edit_bytes = 0 }
-        r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
+        r:pin_host() -- Reset X-Forwarded-Host if it names another host of this gateway, whose checks the client might not pass.
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`
                 r:note("the authentication server " .. check.to.upstream
@@ -234,6 +237,7 @@ function _M.new(pdk)
         end
     end
 
+    --- Apply the response header edits that the servers have asked for.
     function hooks.header(_, r)
         r.response.edit(r.ext_authz or EMPTY)
     end

@@ -15,14 +15,14 @@ local ipairs, tonumber = ipairs, tonumber
 
 local _M = {}
 
-local DEFAULT_READING = {} -- the URL as nginx interprets it; see _M.find
+local DEFAULT_READING = {} -- A "reading" is one interpretation of the URL. This one is nginx's; see _M.find.
 local STAR, LETTER_U = byte("*"), byte("u")
--- These options ignore letter case. The regex of a Gateway API route switches that off with "(?-i)".
+-- These options make a regex ignore letter case. The regex of a Gateway API route switches that off again with "(?-i)".
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
 --- Prepare the deny prefixes of a route. Each gets two more fields:
 --   meets_conditions  a function(matcher) that tests the conditions on the method, headers and query; not set if there are none
---   rejecting_route   takes the place of the request's route if the deny prefix matches. It is `unavailable`, so it serves nothing.
+--   rejecting_route   takes the place of the request's route if the deny prefix matches. Its flag `unavailable` makes it serve nothing.
 --                     Its other fields tell diagnostics that the path is protected, and by which object and rule.
 function _M.build(list)
     for _, deny_prefix in ipairs(list) do
@@ -64,7 +64,7 @@ end
 local function matches_loosely(matcher, rule, path)
     local caseless = {
         type = rule.type, meets_conditions = rule.meets_conditions,
-        path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
+        path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path), -- caseless replaces "(?-i)" with "(?i)"
     }
     return matches(matcher, caseless, lower(path))
         or matches(matcher, caseless, toggle_trailing_slash(lower(path)))

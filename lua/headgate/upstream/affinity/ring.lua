@@ -1,6 +1,6 @@
 --- A consistent hash ring for sticky sessions, over the ready and the draining peers (endpoints) of an upstream.
 -- A draining peer keeps its existing sessions, but gets no new ones. So there are two rings (upstream/chash.lua):
--- `all` contains every peer, and `staying` only the ready peers.
+-- `all` contains every peer, and `staying` only the ready peers. The opposite of `staying` is `leaving`, the set of draining addresses.
 --
 -- In the methods, `key` identifies a session, and `ctx` is the balancer's context, with the peers that the request has already tried.
 -- A ring's owner(key) is the peer to which the key hashes. Its winner(key, ctx) is the owner or, if that is unavailable, the next
@@ -30,7 +30,8 @@ end
 -- @tparam boolean|nil ketama true places the peers as ingress-nginx does
 function _M.new(ready, draining, previous, crc32, ketama)
     local self = { crc32 = crc32, ketama = ketama, ready = ready, leaving = {} }
-    -- `leaving` is the set of addresses that must not get new sessions. It stays empty if all peers are draining.
+    -- The addresses in `leaving` must not get new sessions. If all peers are draining, the set stays empty, so that new sessions still find
+    -- a peer.
     if #ready > 0 and #draining > 0 then
         for _, peer in ipairs(draining) do
             self.leaving[peer.address] = true
@@ -65,7 +66,8 @@ end
 -- @treturn table|nil nil if no peer is available
 function _M:pick_for_session(key, ctx)
     local owner = self.all:owner(key)
-    -- resumable() also accepts an owner that is only briefly unresponsive, which winner() would skip.
+    -- Ask resumable() first, because winner() skips an owner that has only just stopped responding to probes. Such an owner keeps its
+    -- existing sessions.
     if owner and resumable(owner, ctx.tried) then
         return owner
     end
@@ -83,7 +85,8 @@ function _M:pick_ready(key, ctx)
     return ready_ring(self):winner(key, ctx)
 end
 
---- The owner of a new key, if it is available and not draining.
+--- Return the owner of a key if it can take a new session, which means that it is available and not draining. To start a session, callers
+-- try random keys until this returns a peer.
 -- @treturn table|nil
 function _M:available_owner(key, ctx)
     local peer = self.all:winner(key, ctx)

@@ -20,6 +20,7 @@ import (
 //go:embed page.tmpl
 var pageTemplate string
 
+// report holds the fields of a conformance report that page.tmpl uses. File is the name of the report's file.
 type report struct {
 	File                                       string
 	GatewayAPIVersion, GatewayAPIChannel, Mode string
@@ -27,6 +28,7 @@ type report struct {
 	Profiles                                   []profile
 }
 
+// profile holds the results for one conformance profile, such as GATEWAY-HTTP.
 type profile struct {
 	Name           string
 	Core, Extended struct {
