@@ -1,5 +1,5 @@
 // Package audit records who changed what in a running headgate process. Each entry is written to the log regardless of the log level,
-// so it always reaches the journal. The daemon and headgate-vip each have their own Trail.
+// so it always reaches the journal. The daemon and the VIP process each have their own Trail.
 package audit
 
 import (
@@ -95,7 +95,7 @@ func (t *Trail) Handler(action string, h http.Handler) http.Handler {
 			return
 		}
 		e := Entry{Who: socket.Caller(r), Action: action}
-		var body bytes.Buffer
+		var body bytes.Buffer // receives a copy of the request body as h reads it
 		r.Body = io.NopCloser(io.TeeReader(r.Body, &body))
 		recorder := &errorRecorder{ResponseWriter: w}
 		h.ServeHTTP(recorder, r)

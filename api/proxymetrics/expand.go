@@ -10,10 +10,11 @@ import (
 // Prefix is the start of the name of every proxy metric.
 const Prefix = "headgate_proxy_"
 
+// families returns the name, type, labels and help text of each proxy metric, which it reads from the embedded Lua source.
 var families = sync.OnceValue(lua.Families) //nolint:gochecknoglobals // a constant list, which is costly to read for each scrape
 
-// RouteLabels holds the formatted labels of a route. They are split into three pieces, so that a sample can insert the labels method,
-// reason and status between them and keep the alphabetical order.
+// RouteLabels holds the formatted labels of a route. Labels are written in alphabetical order. Some samples also have the labels method,
+// reason or status, so the route's labels are split into three pieces, between which these can be inserted.
 type RouteLabels struct {
 	BeforeMethod string // such as host="shop.test",ingress="shop/web",kind="Ingress"
 	BeforeReason string // such as ,port="80"
@@ -25,7 +26,7 @@ func (k RouteKey) Labels() RouteLabels {
 	return RouteLabels{
 		BeforeMethod: `host="` + escapeLabelValue(k.Host) + `",ingress="` + escapeLabelValue(k.Ingress) +
 			`",kind="` + escapeLabelValue(k.Kind) + `"`,
-		BeforeReason: Label(",port", k.Port),
+		BeforeReason: Label(",port", k.Port), // the comma is part of the piece
 		BeforeStatus: Label(",service", k.Service),
 	}
 }
@@ -39,7 +40,8 @@ func (r Report) Expand(w *Writer) {
 	}
 	for _, family := range families() {
 		w.Family(family.Name, family.Kind, family.Help)
-		isPerRoute := strings.HasPrefix(family.Labels, "host,") // only per-route metrics start with the label host
+		// family.Labels is a list such as "host, kind, ingress". Only the per-route metrics start with the label host.
+		isPerRoute := strings.HasPrefix(family.Labels, "host,")
 		if !isPerRoute {
 			r.writeUpstreams(w, family.Name)
 			continue
@@ -78,8 +80,9 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 	}
 }
 
-// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". The caller chooses the
-// name and labels in the output, for example those of ingress-nginx. Counters and histograms that are still zero are omitted.
+// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". outputName and labels
+// determine how the samples appear, so that a caller can also write them under the names of ingress-nginx. Counters and histograms that are
+// still zero are omitted.
 func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) {
 	switch metric {
 	case "requests_total":
@@ -130,7 +133,8 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	}
 }
 
-// bucketBounds must equal BOUNDS in lua/headgate/telemetry/metrics.lua. A test checks that.
+// bucketBounds returns the upper bounds of the histogram buckets, in seconds. They must equal BOUNDS in lua/headgate/telemetry/metrics.lua,
+// which a test checks.
 func bucketBounds() [bucketCount]string {
 	return [...]string{"0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"}
 }

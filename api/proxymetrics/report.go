@@ -10,6 +10,8 @@
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //	#upstream|3|1|0|0||shop/cart/80
 //
+// In each pair, the first line names the fields, and the second is an example.
+//
 // The two duration fields are histograms. The first number is the sum in milliseconds. The others are the counts of the buckets, without
 // trailing zeros. So "27 2 0 1" is three requests that took 27 ms in total: two in the first bucket, and one in the third.
 //
@@ -30,7 +32,7 @@ import (
 type Report struct {
 	Routes    []*Route // sorted by their keys
 	upstreams []upstream
-	// Text has all other metrics, in the text format. Parse does not check it.
+	// Text has all other metrics of the response, which are already in Prometheus's text format. Parse does not check them.
 	Text []byte
 }
 

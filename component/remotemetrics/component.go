@@ -27,21 +27,22 @@ func Component(h *component.Host) component.Component {
 		Metrics:  h.Metrics.ServeHostScrape,
 		Log:      h.Log.With("component", "metrics"),
 	}
+	// port.Task returns a task that opens the port and serves it. start checks the address before it lets that task open the port.
 	port := component.TCPServer{Key: "metrics.remote.listen", Address: address, Serve: server.Serve}
-	listener := port.Task()
+	listenTask := port.Task()
 	start := func(ctx context.Context) error {
 		if err := checkAddress(address, h.Config.VIP.All()); err != nil {
 			return err
 		}
-		return listener.Start(ctx)
+		return listenTask.Start(ctx)
 	}
 	// The TLS files are checked in a separate task, so that a bad file is reported without keeping the port closed.
-	c.Tasks = []component.Task{{Start: start, Run: listener.Run}, {Start: server.checkFiles}}
+	c.Tasks = []component.Task{{Start: start, Run: listenTask.Run}, {Start: server.checkFiles}}
 	c.ShutdownStage = component.StopLast // Keep serving until the last stage of the daemon's shutdown.
 	return c
 }
 
-// currentSettings fills in the host's default certificate if the configuration sets none.
+// currentSettings returns the current settings of metrics.remote. If they name no certificate, it fills in the host's default certificate.
 func currentSettings(h *component.Host) config.RemoteMetrics {
 	settings := h.CurrentConfig().Metrics.Remote
 	if settings.CertificateFile == "" {

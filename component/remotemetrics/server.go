@@ -43,7 +43,8 @@ var (
 
 // Server serves GET /metrics. All exported fields are required.
 type Server struct {
-	// Settings returns the current settings, which must name a certificate. The files are read at each use, so a renewal needs no reload.
+	// Settings returns the current settings, in which CertificateFile must be set. The server reads the TLS files each time it needs them, so
+	// a renewed certificate needs no reload.
 	Settings func() config.RemoteMetrics
 	Keyring  *auth.Keyring
 	Metrics  http.HandlerFunc
@@ -64,7 +65,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	server := socket.NewServer(s.requireAuth(mux))
 	server.ReadTimeout = transferTimeout
 	server.WriteTimeout = transferTimeout
-	server.ErrorLog = slog.NewLogLogger(serverErrors{s.Log.Handler(), &s.handshakeWarnings}, slog.LevelWarn)
+	server.ErrorLog = slog.NewLogLogger(serverErrorHandler{s.Log.Handler(), &s.handshakeWarnings}, slog.LevelWarn)
 	tlsConfig := &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true,
 		// The handshake only proves that the client has the certificate's key. authorize verifies the chain for each request, so that a
@@ -77,8 +78,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return socket.Run(ctx, tls.NewListener(limited, tlsConfig), server)
 }
 
-// checkFiles reports broken certificate files in the status. It caches nothing: each connection reads the files, and fails if they are
-// broken.
+// checkFiles returns an error if the certificate, key or client CA file is unusable. It runs only to show that error in the daemon's
+// status. The server does not depend on it, because each connection reads the files again.
 func (s *Server) checkFiles(context.Context) error {
 	if err := CheckFiles(s.Settings()); err != nil {
 		return fmt.Errorf("metrics cannot be scraped from other machines: %w", err)
@@ -86,7 +87,7 @@ func (s *Server) checkFiles(context.Context) error {
 	return nil
 }
 
-// allowList closes connections from other networks before it reads from them.
+// allowList is a listener that closes connections from outside metrics.remote.allow before anything is read from them.
 type allowList struct {
 	net.Listener
 	server *Server
@@ -103,6 +104,7 @@ func (l allowList) Accept() (net.Conn, error) {
 	}
 }
 
+// allows reports whether a client, given as "IP:port", is in one of the allowed networks.
 func (s *Server) allows(client string) bool {
 	a, err := netip.ParseAddrPort(client)
 	if err != nil {
@@ -131,6 +133,7 @@ func (s *Server) requireAuth(next http.Handler) http.HandlerFunc {
 	}
 }
 
+// authorize returns nil if the request comes from an allowed network, and has a valid API token or a valid client certificate.
 func (s *Server) authorize(r *http.Request) error {
 	if !s.allows(r.RemoteAddr) { // check again, because a reload may have changed the list since the connection was accepted
 		return errNetwork
@@ -171,13 +174,13 @@ func (l *throttledLog) warn(err error) {
 	}
 }
 
-// serverErrors redirects the error log of net/http, which consists mostly of failed TLS handshakes, to a throttledLog.
-type serverErrors struct {
+// serverErrorHandler redirects the error log of net/http, which consists mostly of failed TLS handshakes, to a throttledLog.
+type serverErrorHandler struct {
 	slog.Handler
 	to *throttledLog
 }
 
-func (e serverErrors) Handle(_ context.Context, r slog.Record) error {
+func (e serverErrorHandler) Handle(_ context.Context, r slog.Record) error {
 	e.to.warn(errors.New(strings.TrimPrefix(r.Message, "http: ")))
 	return nil
 }

@@ -22,7 +22,8 @@ type Target struct {
 	IngressNginx bool `json:"ingressNginx"`
 }
 
-// Describe returns the fields of the Target that follow from the settings. It fails if the listener is off or its files are unusable.
+// Describe returns a Target with Listen, Chain and ClientCertificates filled in from the settings. It fails if the remote metrics listener
+// is disabled, or if its TLS files are unusable.
 func Describe(r config.RemoteMetrics) (Target, error) {
 	if r.Listen == "" {
 		return Target{},

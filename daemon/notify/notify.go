@@ -51,7 +51,8 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 			}
 		}
 		s := status()
-		// Serving the routes from disk counts as ready, so that a host can finish booting while its cluster is down.
+		// LastKnownGood means that nginx serves the routes from disk. That counts as ready, so that a host can finish booting while its cluster
+		// is down.
 		serving := s.Ready || s.LastKnownGood
 		if serving && !readySent {
 			readySent = true

@@ -13,6 +13,7 @@ return {
     log = function(r, config)
         for _, method in ipairs(config.methods) do
             if r.method == method then
+                -- r:send() posts in the background. It fails only if it cannot start the request.
                 local sent, err = r:send(config.url, {
                     headers = {
                         ["Content-Type"] = "application/json",
@@ -27,7 +28,7 @@ return {
                 if not sent then
                     r:log("warn", "a report is lost: " .. err)
                 end
-                return
+                return -- the method has matched, so the rest of the list does not matter
             end
         end
     end,

@@ -52,11 +52,12 @@ func OfService(s *snapshot.Service) []Finding {
 	foreignAnnotations := s.ForeignAnnotations
 	// A draft is a newer but invalid version of the Service. Include its annotations, so that a new restriction is not missed.
 	if draft, has := s.Draft.(*snapshot.Service); has {
-		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // a copy that is never nil
+		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // like maps.Clone, but the copy of a nil map is not nil
 		maps.Copy(foreignAnnotations, draft.ForeignAnnotations)
 	}
 	for name, value := range foreignAnnotations {
 		for _, product := range snapshot.Products() {
+			// product.ServiceAnnotations lists the product's annotations that restrict access to a Service.
 			if product.ListsAnnotation(product.ServiceAnnotations, name) && !allowsEveryone(name, value) {
 				findings = append(findings, Finding{
 					Target: claim.Key{Kind: "Service", Key: s.Key}, Description: describeAnnotation(name, product.Name), Annotation: name, Value: value,
@@ -80,15 +81,16 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	// The headgate.io annotations that replace common nginx snippets work only on Ingresses.
+	// headgate has annotations of its own that replace common nginx snippets. They work only on Ingresses. On another kind of object, such an
+	// annotation is not enforced, so it is a finding if it would restrict access.
 	isMisplacedOwnAnnotation := strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress"
 	if isMisplacedOwnAnnotation && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// headgate implements ingress-nginx's annotations, possibly under a custom prefix. The product's lists have the standard prefix,
-		// so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
+		// headgate implements ingress-nginx's annotations, possibly under a custom prefix such as example.com. The product's lists have the
+		// standard prefix, so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
 		canonicalName := name
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
 		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
@@ -108,6 +110,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if limitsExposure && selectsPublicEndpoint(value) {
 			return Finding{}, false
 		}
+		// By default, the Effect of a finding is FailsClosed. The two milder effects below only cause a warning.
 		f := Finding{Description: describeAnnotation(name, product.Name)}
 		if limitsExposure {
 			f.Effect = MayExpose
@@ -123,7 +126,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 // Helm charts that support several ingress controllers write such duplicates, for example the same allow-list for HAProxy and nginx.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
-	// Products have different names for an IP allow-list. Compare with headgate's current name, or else with its older name.
+	// Products have different names for an IP allow-list, and headgate accepts two. Compare with whichever of the two the Ingress has.
 	if isAllowlist(shortName) {
 		shortName = "allowlist-source-range"
 		if objectAnnotations[r.prefix+shortName] == "" {
@@ -156,7 +159,8 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
-	// A boolean switch is recognized by its name. The suffix "_user" is for Pomerium's allow_any_authenticated_user.
+	// What remains is a boolean switch that is set to false. A switch is recognized by its name. The suffix "_user" is for Pomerium's
+	// allow_any_authenticated_user.
 	isSwitch := strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")
 	return isSwitch && strings.EqualFold(value, "false")
 }

@@ -121,11 +121,11 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 // in "h0.h1.h2". Verify only requires every current hash to be in that list. So it rejects a changed member, but accepts a deleted one,
 // which is what happens when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
-	parts := o.currentHashes(claim.ParseTarget(object).Object)
-	if len(parts) == 0 {
+	hashes := o.currentHashes(claim.ParseTarget(object).Object)
+	if len(hashes) == 0 {
 		return Unchecked
 	}
-	return strings.Join(parts, ".")
+	return strings.Join(hashes, ".")
 }
 
 // AnnotationFingerprint returns the fingerprint of an annotation. It includes the namespace, because the value may name a Secret, and
@@ -146,18 +146,19 @@ func (o *Objects) currentHashes(object claim.Key) []string {
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
-	var parts []string
-	// Walk the chain breadth-first. Go one member past the limit, so that whyNotConfirmed can see that the chain is too long.
+	var hashes []string
+	// Walk the chain breadth-first. Stop one member after maxChainMembers, so that whyNotConfirmed can tell from the number of hashes that the
+	// chain is too long.
 	queue := []claim.Key{object} // index 0 is the object itself, and its members start at index 1
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
-			parts = appendUnique(parts, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules
+			hashes = appendUnique(hashes, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules
 			for _, member := range p.Members {
 				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, p.Namespace)...)
 			}
 		}
 	}
-	return parts
+	return hashes
 }
 
 // traefikObjectsNamed resolves a reference in a middleware chain or an IngressRoute. namespace is the namespace of the referring object.
@@ -193,6 +194,7 @@ func (o *Objects) Verify(confirmed claim.Fingerprints) string {
 	return ""
 }
 
+// whyNotConfirmed does the work of Verify for one object. replaced holds the object's key and its fingerprint from headgate.yaml.
 func (o *Objects) whyNotConfirmed(replaced claim.Replaced) string {
 	if replaced.Fingerprint == Unchecked {
 		return ""
@@ -202,11 +204,11 @@ func (o *Objects) whyNotConfirmed(replaced claim.Replaced) string {
 		return fmt.Sprintf("%s cannot be read (%s); apply the output of 'headgate rbac', or write fingerprint: %s for it in headgate.yaml",
 			name, why, Unchecked)
 	}
-	parts := o.currentHashes(replaced.Object)
+	currentHashes := o.currentHashes(replaced.Object)
 	confirmedHashes := strings.Split(replaced.Fingerprint, ".")
-	isUnconfirmed := func(part string) bool { return !slices.Contains(confirmedHashes, part) }
-	memberCount := len(parts) - 1 // the first part is the hash of the chain itself
-	// The parts of an IngressRoute stand for its routes, whose number is not limited.
+	isUnconfirmed := func(hash string) bool { return !slices.Contains(confirmedHashes, hash) }
+	memberCount := len(currentHashes) - 1 // the first hash is that of the chain itself
+	// An IngressRoute is not a chain. It has one hash for each of its routes, and their number is not limited.
 	isChainTooLong := memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute
 	switch {
 	case isChainTooLong:
@@ -214,7 +216,7 @@ func (o *Objects) whyNotConfirmed(replaced claim.Replaced) string {
 	case replaced.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",
 			name, o.Fingerprint(name))
-	case slices.ContainsFunc(parts, isUnconfirmed):
+	case slices.ContainsFunc(currentHashes, isUnconfirmed):
 		return fmt.Sprintf("the access rules of %s have changed; update the EdgePolicy that replaces it, then write fingerprint: %s "+
 			"for it in headgate.yaml", name, o.Fingerprint(name))
 	}

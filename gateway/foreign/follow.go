@@ -15,9 +15,10 @@ import (
 	"headgate/internal/sorted"
 )
 
-// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file detects later
-// changes to the access rules of the originals. For example, a Traefik Ingress is converted to an HTTPRoute, and its author then adds
-// a login to the Ingress. The HTTPRoute has no login, so it must reject all requests (fail closed).
+// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file detects later changes
+// to the access rules of the originals. For example, a Traefik Ingress is converted to an HTTPRoute, and its author then adds a login to
+// the Ingress. The HTTPRoute has no login, so it must reject all requests (fail closed).
+
 // The migration links each copy to its originals with these annotations.
 const (
 	// FromAnnotation names the original, as in "Ingress shop/wiki".
@@ -70,13 +71,14 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		return []claim.PolicyRef{ref}
 	}
 	original, isCopy := e.originalByCopy[object.Key()]
-	isAdopted := object.ListedClass != ""
+	isAdopted := object.ListedClass != "" // the Ingress's class is listed in headgate.yaml
 	if !isAdopted && !isCopy {
 		return nil
 	}
 	for _, rule := range e.unenforcedRules[object.Meta.Namespace] {
-		// Suppose that an Ingress with a login gains the path /api. That counts as a new rule. But the login applies to all paths of the
-		// Ingress, so its own copy has it already, and can stay open. Only the other objects on the host might serve /api without it.
+		// Suppose that an Ingress with a login gains the path /api. That counts as a new, unenforced rule. The Ingress's own copy may keep
+		// serving, because the login applies to all paths of an Ingress, so the copy already has it. But another object on the same host might
+		// serve /api without the login, and must fail closed.
 		if rule.object == original && original.Kind == "Ingress" {
 			continue
 		}
@@ -108,8 +110,10 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 		sorted.EqualSlices(a.TCPRoutes, b.TCPRoutes) && sorted.EqualSlices(a.UDPRoutes, b.UDPRoutes)
 }
 
-// editDetector holds the state of one call of DetectEdits. It identifies each access rule of an original by a hash. For example, if a
-// copy lists the hash h1 and its original now has h1 and h2, then h2 is uncovered. If the original has only h2, the copy is outdated.
+// editDetector holds the state of one call of DetectEdits. It identifies each access rule of an original by a hash. For example, a copy
+// lists the hash h1:
+//   - If its original now has h1 and h2, then h2 is a new rule that no copy "covers".
+//   - If its original now has only h2, then the converted rule has changed, and the copy is outdated.
 type editDetector struct {
 	Edits                                 // the result
 	*Originals                            // computes the access rules of the originals
@@ -142,7 +146,8 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 			d.checkCopy(key, route.(snapshot.Route).LabelsAndAnnotations().Annotations)
 		}
 	}
-	// Then find the rules that nothing covers: in the converted Ingresses and routes, and in Traefik's own objects.
+	// Then find the rules that nothing covers. Look first in the Ingresses and routes that have been converted, which are among the keys of
+	// coveredHashes, and then in Traefik's own objects.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.coveredHashes), byName) {
 		if isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway" {
@@ -150,7 +155,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
-		d.checkTraefikObject(key, objects.byKey[key][0]) // A key can have a second object, because Traefik 2 has two API groups.
+		d.checkTraefikObject(key, objects.byKey[key][0]) // Traefik 2 may list an object in two API groups; the first is enough.
 	}
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
 		const noField = ""
@@ -181,11 +186,13 @@ func (d *editDetector) cachedRules(key claim.Key) []accessRule {
 }
 
 // checkCopy marks a route as outdated if one of its originals has changed. It ignores routes that are not copies.
-// Any user can write the annotations. So a copy can only cover originals in its own namespace, and TLSOptions, which namespaces share.
+// Any user can write the annotations, so they must not affect other namespaces. A copy can therefore cover only the originals in its own
+// namespace, and TLSOptions, which all namespaces share.
 func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
-		// The user has detached the copy, and taken over the responsibility. So all rules of its original count as covered.
+		// Either the route is no copy, or the user has detached it by removing OriginalsAnnotation. A detached copy still has FromAnnotation. The
+		// user has taken responsibility for it, so all rules of its original count as covered.
 		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1) // such as "Ingress/shop/wiki"
 		from := claim.ParseTarget(originalName).Object
 		if from.Namespace == route.Namespace {
@@ -194,7 +201,7 @@ func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 		return
 	}
 	d.originalByCopy[route] = originals[0].Object
-	// Iterate backwards, so that the message of the first changed original wins.
+	// Each changed original overwrites the entry in outdatedCopies. Iterate backwards, so that the first changed original is reported.
 	for _, original := range slices.Backward(originals) {
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
 			d.markCovered(original)
@@ -220,7 +227,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
-	if !definesRouting(key.Kind) { // for example, the Middleware of a Traefik entry point
+	if !definesRouting(key.Kind) { // a policy or filter, such as the Middleware of a Traefik entry point
 		if mismatch := d.whyNotConfirmed(original); mismatch != "" {
 			return changed
 		}
@@ -229,7 +236,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	rules := d.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
-		deleted.Referrer = key
+		deleted.Referrer = key // in such a reference, Referrer names the deleted object
 		return deleted
 	}
 	// Every converted rule must still exist. Added rules are left to recordUncovered.
@@ -259,7 +266,7 @@ func (d *editDetector) checkTraefikObject(key claim.Key, object *snapshot.Foreig
 	case key.Kind == snapshot.KindIngressRoute:
 		rules = d.cachedRules(key)
 	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
-		// The whole TLSOption counts as one rule for all hosts. The first part of its fingerprint is its own hash.
+		// The whole TLSOption counts as one rule for all hosts. The first of currentHashes is the hash of the object itself.
 		rules = []accessRule{{hash: d.currentHashes(key)[0], mayReject: true}}
 	default:
 		return

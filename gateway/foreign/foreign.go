@@ -74,9 +74,9 @@ func AcceptRisk(findings []Finding) {
 	}
 }
 
-// FailClosedOnPrivateEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
-// Normally that only causes a warning. But if headgate has taken over Traefik's ingress class, the author has not chosen headgate,
-// and still expects the Ingress to be private.
+// FailClosedOnPrivateEntryPoints makes an Ingress fail closed if it selects a Traefik entry point that may be private, such as "internal".
+// Normally that only causes a warning (MayExpose). This function is for the case that headgate has taken over Traefik's ingress class. The
+// author of the Ingress has then not chosen headgate, and still expects the Ingress to be private.
 func FailClosedOnPrivateEntryPoints(findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
@@ -120,8 +120,9 @@ func (f *Finding) Why() string {
 // the parsed form of an Ingress, a route or a Gateway.
 func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
-	whereToAnnotate := ""
-	// The finding may be on another object, such as the Gateway or the Service of the affected route.
+	whereToAnnotate := "" // the end of the last message below
+	// The finding may be on another object, such as the Gateway or the Service of the affected route. The user must then put the annotation
+	// that accepts the risk on that object.
 	if f.Target != affected.Key() {
 		subject = subject + " on " + f.Target.String()
 		whereToAnnotate = " there"
@@ -148,8 +149,8 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
-	// The message names two ways to get the route served: restrict access in a supported way and remove the setting, or accept the risk
-	// with an annotation. `headgate status` truncates long lines, so the safe way comes first.
+	// The message warns that simply removing the setting makes the route public, and that the annotation which accepts the risk does so too.
+	// It also names the safe alternative, which comes before the annotation because `headgate status` truncates long lines.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		subject, consequence, alternative, snapshot.IgnoreForeignAnnotation, whereToAnnotate))

@@ -34,7 +34,9 @@ type Mappings struct {
 //
 // A Finding has one of two forms:
 //   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
-//   - A foreign policy or filter: Object identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a policy.
+//   - A foreign policy or filter: ForeignObject identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a
+//
+// policy.
 //
 // Finding.Section limits a finding to one listener or rule.
 type Mapper struct {
@@ -51,8 +53,11 @@ type TargetAliases struct {
 	Class claim.Key
 }
 
-// Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
-// attach to the findings' object, because the entries that replace the findings do not name that object themselves.
+// Replace applies the mappings to the findings of one object. unresolved has the findings without a mapping, each with advice on how to add
+// one.
+//
+// refs has the EdgePolicies that the caller must attach to the object. They come from entries that replace a finding, but do not name the
+// object as a target. The policy of an entry that names the object is attached anyway.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.ServesForeignObjects {
 		return findings, nil
@@ -93,8 +98,9 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	return list
 }
 
-// replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
-// If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
+// replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. It also returns the policies that the
+// caller must attach for it. If an entry already applies to the finding's object through its targets or namespaces, that entry wins, and
+// nothing more must be attached.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
 	// An object matches by name. An annotation must also have the confirmed hash of its value, unless the entry waives that check.
 	matches := func(r claim.Replaced) bool {
@@ -119,9 +125,11 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 	return refs, len(refs) > 0
 }
 
-// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for Services and foreign policies.
-// Suppose that a foreign policy targets a route, and its replacement simply followed that target. When somebody deletes the foreign
-// policy after the migration, the route would silently lose the replacement too.
+// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for findings on Services, and for
+// foreign policies.
+//
+// Suppose that a foreign policy targets a route, and that its replacement were attached wherever the foreign policy points. When somebody
+// deletes the foreign policy after the migration, the route would silently lose the replacement too.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // entryCoversFinding reports whether an entry attaches its policy to all requests that the finding affects.
@@ -130,7 +138,7 @@ func entryCoversFinding(entry edgepolicy.Default, f *Finding, aliases TargetAlia
 	if entry.AppliesIn(f.Target.Namespace) {
 		return f.Target.Kind == "Ingress" || strings.HasSuffix(f.Target.Kind, "Route")
 	}
-	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
+	// Otherwise one of the entry's targets must name the Gateway's class, the finding's whole object, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
 		if t.Object == aliases.Class {
 			return true

@@ -22,8 +22,9 @@ import (
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is a second valid hash for an Ingress of the default class. Suppose that the user converts a manifest file that has
-	// no ingressClassName. In the cluster, the API server has added the default class to that Ingress, which is no real change.
+	// hashWithoutClass is a second valid hash for an Ingress of the default class. The user may have converted a manifest file without
+	// ingressClassName. When that Ingress is applied, the API server adds the default class. This changes hash, although the access rules are
+	// the same, so the hash without a class is accepted too.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
@@ -47,7 +48,8 @@ type accessChecks struct {
 
 // addHashInput makes the hash depend on the text.
 func (c *accessChecks) addHashInput(text string) {
-	c.hashInputs = append(slices.Clip(c.hashInputs), text) // Clip forces a copy, because the rules of an object share the initial list.
+	// Clip forces append to allocate a new array. The rules of one object start with copies of the same accessChecks, which share an array.
+	c.hashInputs = append(slices.Clip(c.hashInputs), text)
 }
 
 // addCheck adds a check that may reject clients.
@@ -65,8 +67,9 @@ func (c *accessChecks) ruleFor(match ...string) accessRule {
 // maxFiltersOfRule limits how many filters are followed for one rule. A chain that exceeds the limit is assumed to restrict access.
 const maxFiltersOfRule = 256
 
-// addFilters adds the Traefik middlewares or Kong plugins that restrict access, including the members of middleware chains.
-// A filter that cannot be found is assumed to restrict access. Objects is the index of the other products' policies and filters.
+// addFilters adds the given Traefik middlewares or Kong plugins to checks, if they restrict access. It also follows the members of
+// middleware chains. A filter that cannot be found is assumed to restrict access. The receiver is the index of the old gateway's policies
+// and filters.
 func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 	queue := slices.Clone(filters) // It grows while the loop runs.
 	for i := 0; i < len(queue); i++ {
@@ -84,12 +87,14 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			for _, member := range filter.Members {
 				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
 			}
+			// A chain needs no check of its own, because its members are in the queue.
 			if isChain := len(filter.Members) > 0; isChain || !filter.Restricts {
 				continue
 			}
 			hashInput := filter.Namespace + " " + filter.Digest // The namespace matters, because the filter may reference a Secret there.
 			if filter.AdmitsAll {
-				// The middleware changes the path prefix or the scheme. That affects what clients can reach, but rejects none of them.
+				// The middleware changes the path prefix or the scheme. That affects what clients can reach, so it belongs in the hash. But it rejects
+				// no client, so it is not a check.
 				checks.addHashInput(hashInput)
 			} else {
 				checks.addCheck(hashInput)
@@ -106,6 +111,7 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 			for _, ref := range router.Middlewares {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindMiddleware, ref, key.Namespace))
 			}
+			// Traefik applies the TLSOption "default" to every host anyway, so only another TLSOption is a check of this route.
 			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
 			}
@@ -192,7 +198,8 @@ func definesRouting(kind string) bool {
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
-		// A policy or filter has a hash for itself and for each member of its chain. An original has a hash for each access rule instead.
+		// For a policy or filter, currentHashes returns a hash of the object and one for each member of its chain. For an original, such as an
+		// Ingress, use the hashes of its access rules instead.
 		hashes := o.currentHashes(key)
 		if definesRouting(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))
@@ -223,10 +230,12 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 	return nil
 }
 
-// checksOnObject returns the access control from an object's annotations and from the policies that target the object.
+// checksOnObject returns the access control from an object's annotations and from the policies that target the object. marks holds the
+// object's labels and annotations.
 func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks accessChecks) {
 	for _, finding := range o.annotations.Read(key, marks.Annotations) {
-		// An annotation either references filter objects, or restricts access by itself.
+		// A finding is an access control annotation of another product. It either references filter objects, such as Traefik Middlewares, or
+		// restricts access by itself.
 		if ReferredKind(finding.Annotation) != "" {
 			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&finding))
 		} else if finding.Effect == FailsClosed { // the annotation may restrict access
@@ -287,20 +296,19 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 }
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
-	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations()) // LabelsAndAnnotations returns the route's labels and annotations
-	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
-	// ExtensionRef and ExternalAuth filters name.
+	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations())
+	// OutlineOf returns the parents, hostnames and rules of a route, in a form that is the same for HTTPRoutes, TCPRoutes and so on.
 	outline := snapshot.OutlineOf(route)
 	// Each parent and each hostname gets a rule of its own, without checks. So adding one leaves the existing hashes unchanged.
 	for _, parentOrHostname := range slices.Concat(outline.Parents, outline.Hostnames) {
 		rules = append(rules, accessRule{hash: shortHash(parentOrHostname)})
 	}
 	for _, routeRule := range outline.Rules {
-		checks := routeChecks // a copy, which this rule's own filters extend
-		for _, ref := range routeRule.Extensions {
+		checks := routeChecks                      // a copy, which this rule's own filters extend
+		for _, ref := range routeRule.Extensions { // the objects that the rule's ExtensionRef filters name
 			o.addFilters(&checks, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
 		}
-		for _, server := range routeRule.AuthServers {
+		for _, server := range routeRule.AuthServers { // the backends of the rule's ExternalAuth filters
 			checks.addCheck(server)
 		}
 		for _, match := range routeRule.Matches {

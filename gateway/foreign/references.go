@@ -49,7 +49,7 @@ func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	for name := range strings.SplitSeq(f.Value, ",") {
 		name = strings.TrimSpace(name)
 		switch {
-		case name == "":
+		case name == "": // skip an empty entry
 		case kind == snapshot.KindKongPlugin:
 			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, ":")}))
 		case kind == snapshot.KindNginxPolicy:
@@ -69,8 +69,8 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
-// resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does. A plugin also
-// counts if it is only "mapped", which means that headgate.yaml lists it as replaced.
+// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin in the namespace (local), or else the
+// KongClusterPlugin of the same name. A deleted plugin still counts if it is "mapped", which means that headgate.yaml lists it as replaced.
 func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
 	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
@@ -83,7 +83,7 @@ func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 // "a-b-c" may mean a/b-c or a-b/c. The result includes every matching object that exists, or that headgate.yaml lists as replaced.
 func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []claim.Key {
 	name, inCluster := strings.CutSuffix(reference, traefikCRDSuffix)
-	if !inCluster {
+	if !inCluster { // The reference is to something that Traefik defines elsewhere, such as "auth@file", and so has no namespace.
 		if !strings.Contains(reference, "@") {
 			reference += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
 		}
@@ -112,6 +112,7 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	return []claim.Key{{Kind: kind, Key: guess}}
 }
 
+// traefikName returns Traefik's name for an object, such as "shop-auth" for shop/auth.
 func traefikName(key snapshot.Key) string { return normalizeForTraefik(key.Namespace + "-" + key.Name) }
 
 // normalizeForTraefik replaces each run of non-alphanumeric characters with one hyphen.

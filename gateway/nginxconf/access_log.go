@@ -20,16 +20,18 @@ func (c conf) writeAccessLog(w *writer) {
 	w.lines("")
 }
 
-// declareVerdictVariables declares variables for the authenticated user and for the reason why a policy has rejected the request.
-// Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
+// declareVerdictVariables declares $headgate_user, the authenticated user, and $headgate_refusal, the reason why a policy has rejected the
+// request. Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
 func (c conf) declareVerdictVariables(w *writer) {
-	// A map is the way to declare a variable outside a server block. nginx does not write "-" for an empty map result, so the map does.
+	// A map is the way to declare a variable outside a server block. nginx logs "-" for a missing value, but not for a map's empty result. So
+	// if the format needs the "-", the map must supply it.
 	if c.logsDashForMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
 	} else {
 		w.lines(`map "" $headgate_user { default $remote_user; }`)
 	}
-	// $headgate_verdict exists only to reference the other two variables, because a custom log format might not use them.
+	// Lua can set only variables that nginx.conf reads, and a custom log format might not read these two. The map for $headgate_verdict exists
+	// only to read them.
 	w.lines(
 		`map "" $headgate_refusal { default ""; }`,
 		`# Lua can only set what nginx.conf reads somewhere.`,
@@ -52,11 +54,11 @@ func (c conf) writeAccessLogFile(w *writer) {
 // writeCombinedFormat declares ingress-nginx's log format, which extends nginx's "combined" format. The maps remove the query from the
 // request and the referer: "GET /a?token=x HTTP/1.1" is logged as "GET /a HTTP/1.1".
 //
-// nginx does not write "-" for an empty map result, so the map entries `"" -;` do. A request line that is not HTTP is also logged as
-// "-", because it may be the rest of a request body.
+// nginx does not log "-" for a map's empty result, so the map entries `"" -;` supply it. A request line that is not valid HTTP has an empty
+// $request_uri, and so is also logged as "-". That is intended, because such a line may be the rest of a request body.
 //
-// The patterns run for every request, so they must read a path only once. One that backtracks, such as "[^?]*.* $", takes time that
-// grows with the square of the path's length.
+// The patterns run for every request, so they must not backtrack. A pattern such as "[^?]*.* $" would take time that grows with the square
+// of the path's length.
 func writeCombinedFormat(w *writer) {
 	w.lines(
 		`# HTTP/0.9 names no protocol.`,

@@ -2,8 +2,8 @@ package nginxconf
 
 import "path/filepath"
 
-// ACMESocket is the daemon's socket, to which the proxy hands TLS-ALPN-01 challenge connections.
-// It is one level above the folder of the control socket, because that folder belongs to the proxy.
+// ACMESocket is the name of the daemon's socket, to which the proxy hands TLS-ALPN-01 challenge connections. The socket is in the daemon's
+// runtime folder. The control socket is in a subfolder of it, which belongs to the proxy.
 const ACMESocket = "acme.sock"
 
 // writeACMESettings adds the ACME settings to the Lua configuration table in nginx.conf.

@@ -4,11 +4,12 @@ import "slices"
 
 // writeAutoHTTP declares $headgate_auto, the proxy_pass argument for routes that use TLS to the backend only if the client used TLS.
 //
-// The Lua router always sets $hg_pool to a TLS keepalive pool, optionally followed by a request target. A pool must not mix connections
-// with and without TLS. So for plain HTTP, the maps replace the pool's name and keep the target.
+// A pool is an upstream block with its keepalive connections. For such a route, the Lua router always sets $hg_pool to the name of a TLS
+// pool, optionally followed by a request target. A pool must not mix connections with and without TLS. So if the client used plain HTTP,
+// the map directives below replace the pool's name, and keep the target.
 //
-// A pool is an upstream block. For example, if $hg_pool is "<TLS pool>/cart", then $headgate_auto is "https://<TLS pool>/cart" for an
-// HTTPS client, and "http://headgate_auto/cart" for an HTTP client.
+// For example, if $hg_pool is "<TLS pool>/cart", then $headgate_auto is "https://<TLS pool>/cart" for an HTTPS client, and
+// "http://headgate_auto/cart" for an HTTP client.
 func (c conf) writeAutoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return
@@ -16,7 +17,8 @@ func (c conf) writeAutoHTTP(w *writer) {
 	// Declare the pool for plain HTTP. Its only static server is a placeholder socket, because the Lua balancer chooses the endpoints.
 	c.writeKeepalivePool(w, literal("headgate_auto"), c.unavailableSocket)
 	plainPool := literal("headgate_auto")
-	// Upstreams with concurrency limits use separate pools, whose names start with "limited_".
+	// Upstreams with concurrency limits use separate pools, whose names start with "limited_". Their pool for plain HTTP is limited_http. So
+	// the plain pool becomes a variable, which depends on the TLS pool that Lua has chosen.
 	if c.hasConcurrencyLimits {
 		plainPool = "$headgate_auto_pool"
 		w.lines(`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^limited_" limited_http; }`)

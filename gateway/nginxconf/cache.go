@@ -18,7 +18,7 @@ type Cache struct {
 type renderInput struct {
 	model  model.Model // without hosts, upstreams and certificates
 	layout Layout
-	// The next two fields summarize the hosts and upstreams that model omits.
+	// The next two fields are all that Render needs from the omitted hosts and upstreams, apart from the profiles.
 	logPhase  bool // Lua must run at the end of each request
 	hasLimits bool // some upstream has a concurrency limit
 }
@@ -27,7 +27,8 @@ type renderInput struct {
 // successful call. The caller must not change the result.
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in := &renderInput{model: *m, layout: l, logPhase: m.NeedsLogPhase(), hasLimits: m.Upstreams.ContainsFunc(hasLimits)}
-	// Keep the profiles (sets of proxy settings, one per nginx location), and drop the data that reaches nginx without a reload.
+	// Remove the hosts, upstreams and certificates, because they reach nginx without a reload. nginx.conf does need the profiles that the
+	// hosts' routes use, so collect those first.
 	in.model.Profiles = profilesOf(m)
 	in.model.Hosts = nil
 	in.model.Upstreams = sorted.List[*model.Upstream]{}

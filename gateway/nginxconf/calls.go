@@ -2,11 +2,12 @@ package nginxconf
 
 import "slices"
 
-// callsSocket receives the outgoing requests of Lua filters that need HTTP/2 or verified TLS. nginx then proxies them (calls.lua).
+// callsSocket is the Unix socket for the requests that Lua filters send themselves ("calls"), if those need HTTP/2 or verified TLS. Lua
+// sends such a request to this socket, and nginx proxies it to its destination (calls.lua).
 const callsSocket = "calls.sock"
 
-// writeCallsServer writes the internal server for callsSocket. It has one location for each profile (set of proxy settings) that
-// such requests use (Calls), for example the requests to a gRPC authentication server. Lua supplies all their headers.
+// writeCallsServer writes the internal server for callsSocket. It has one location for each profile that such requests use, which is marked
+// by p.Calls. An example is the profile for the requests to a gRPC authentication server. Lua supplies all headers of these requests.
 func (c conf) writeCallsServer(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Calls }) {
 		return

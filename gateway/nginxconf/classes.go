@@ -29,8 +29,9 @@ func (c conf) classListeners() []model.Listener {
 	return slices.DeleteFunc(all, func(l model.Listener) bool { return l.Scheme != model.HTTPS || slices.Contains(c.listeners, l) })
 }
 
-// writeClassSessionCache gives a class its own cache of TLS sessions, which also holds the keys of its tickets. Otherwise a client that was
-// verified for a host name in one class could resume its session for the same name in another.
+// writeClassSessionCache gives the listeners of a class their own cache of TLS sessions, which also holds the keys for session tickets.
+// With a shared cache, a client that was verified for a hostname in one class could resume its session for the same hostname in another
+// class.
 func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	size := c.http.TLS.SessionCacheBytes
 	classIndex := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })

@@ -28,14 +28,14 @@ func (p profile) errorStatuses() []int {
 // errorLocation returns the name of the location that fetches the page for a status, such as "@headgate_error_404".
 func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
 
-// writeErrorPages writes the error_page directives of a location that runs Lua filters (called "steps" in nginx.conf).
+// writeErrorPages writes the error_page directives of a location that runs Lua filters.
 func writeErrorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
 		writeErrorPage(w, status)
 	}
-	// If 502 has no custom page, send it to a handler that restores the real status, such as 504 for a timeout. Skip that if backend errors
-	// are intercepted, because the handler would then also replace a backend's own 502.
+	// If 502 has no custom page, send it to @headgate_refused_steps. That location restores the real status after a declined retry, such as
+	// 504 for a timeout. Skip this if backend errors are intercepted, because the location would then also replace a backend's own 502.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
 	}

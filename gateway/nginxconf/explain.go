@@ -7,8 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// ExplainSocket is the socket through which `headgate explain` simulates requests to a listener of that scheme. It speaks the
-// listener's protocol, including TLS, after a PROXY protocol header that names client and listener.
+// ExplainSocket returns the Unix socket through which `headgate explain` simulates requests to an HTTP or HTTPS listener. A connection
+// starts with a PROXY protocol header, which has the simulated addresses of the client and the listener. After that, the socket speaks the
+// listener's protocol, including TLS.
 func (l Layout) ExplainSocket(s model.Scheme) string {
 	name := "explain.sock"
 	if s == model.HTTPS {
@@ -20,8 +21,9 @@ func (l Layout) ExplainSocket(s model.Scheme) string {
 // fakeBackendSocket is the backend of every explained request. It reports what a real backend would receive.
 const fakeBackendSocket = "explained.sock"
 
-// writeExplainServers writes one server per scheme for `headgate explain`, with the same routing, certificates and body limits as a real
-// listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
+// writeExplainServers writes one server per scheme for `headgate explain`, and the fake backend to which these servers forward. The servers
+// have the same routing, certificates and body limits as a real listener. They do not buffer the request body, because `headgate explain`
+// may announce a body without sending it.
 //
 // w.block takes the body first and the block's name last: w.block(body, "server") writes "server { ... }". The types path, literal
 // and prefix (a CIDR) determine how a directive's argument is formatted.
@@ -55,16 +57,18 @@ func (c conf) writeExplainServers(w *writer) {
 	}, "server")
 }
 
-// writeExplainClientIP makes nginx see the simulated client IP. Normally, it comes from the PROXY protocol header. If the real
-// listeners take client IPs from X-Forwarded-For, `headgate explain` appends the IP to that header instead, and nginx evaluates it as
-// usual.
+// writeExplainClientIP makes nginx see the simulated client IP. There are two cases:
+//   - Usually, nginx takes the client IP from the PROXY protocol header.
+//   - If the real listeners take the client IP from X-Forwarded-For, `headgate explain` appends the simulated IP to that header. The server
+//
+// then inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
 func (c conf) writeExplainClientIP(w *writer) {
 	if c.addressFromForwardedFor() {
 		for _, p := range c.settings.TrustedProxies {
 			w.directive("set_real_ip_from", prefix(p))
 		}
 	}
-	w.lines("set_real_ip_from unix:;")
+	w.lines("set_real_ip_from unix:;") // in both cases, trust `headgate explain`, which connects over a Unix socket
 	if !c.addressFromForwardedFor() {
 		w.lines("real_ip_header proxy_protocol;")
 	}
@@ -93,9 +97,9 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			"proxy_buffers 4 64k;",
 			"proxy_next_upstream off;",
 		)
-		const passToFakeBackend = "proxy_pass http://headgate_explained$headgate_target;"
+		const passToFakeBackend = "proxy_pass http://headgate_explained$headgate_target;" // Lua sets the variable if it rewrites the URL
 		w.block(func() {
-			writeMaxBodySize(w, c.settings.DefaultProfile.BodyClass)
+			writeMaxBodySize(w, c.settings.DefaultProfile.BodyClass) // BodyClass determines client_max_body_size
 			w.lines(passToFakeBackend)
 		}, "location /")
 		// As in a real server, each profile (set of proxy settings) has a named location to which the router can jump.

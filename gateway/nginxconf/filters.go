@@ -10,7 +10,8 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 // and p.Steps says whether those routes have filters.
 func (c conf) writeFilterPhases(w *writer, p profile) {
 	// A buffered response may need a Lua call that reserves disk space, in nginx's header_filter phase. For routes without filters,
-	// writeBufferingPhase writes that call alone. For the other routes, the call is appended to the Lua code of the same phase below.
+	// writeBufferingPhase writes a header filter with only that call. For routes with filters, the call (bufferingCall) is appended to the
+	// header filter that runs them.
 	if !p.Steps {
 		c.writeBufferingPhase(w, p)
 		return
@@ -25,8 +26,8 @@ func (c conf) writeFilterPhases(w *writer, p profile) {
 	writeErrorPages(w, p)
 }
 
-// writeResponsePhases writes the Lua code for nginx's header_filter and log phases, which overrides that of the server block.
-// Every location in which a request with filters can end needs them.
+// writeResponsePhases writes the Lua hooks that run the filters in nginx's header_filter and log phases. They override the hooks of the
+// server block. They are needed in every location in which a request with filters can end.
 func (c conf) writeResponsePhases(w *writer) { c.writeResponsePhasesWith(w, "") }
 
 // writeResponsePhasesWith is like writeResponsePhases, but appends a Lua call to the header filter.

@@ -9,11 +9,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file writes the ModSecurity directives of nginx.conf. To prevent injection, the writer accepts only typed values: a literal is
-// a constant, a name is a validated word, a path is a validated file name in quotes, and a join concatenates values without spaces.
+// This file writes the ModSecurity directives of nginx.conf. To prevent injection, the writer accepts only values of these types:
+//   - literal: a constant
+//   - name: a validated word
+//   - path: a validated file name, which is written in quotes
+//   - join: several values, which are concatenated without spaces
 
-// firewall holds the validated ModSecurity settings of a profile, which is one nginx location. A profile p has both the requested
-// settings (p.Firewall, such as Block) and this validated form (p.firewall).
+// firewall holds the validated ModSecurity settings of a profile. A profile p has two fields with similar names: p.Firewall holds the
+// settings as the user has requested them, and p.firewall points to this struct.
 type firewall struct {
 	module        path
 	rules         []path
@@ -42,7 +45,8 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	if settings.TransactionID == "" {
 		return f, nil
 	}
-	// The transaction ID is a template. Translate its request ID variables into the names that they have in our nginx.conf.
+	// The transaction ID is a template, such as "${host}-${request_id}". Two of its variables have other names in our nginx.conf: $hg_id is
+	// the generated request ID, and $headgate_request_id is the client's X-Request-ID, or else the generated ID.
 	id, err := model.ParseTransactionID(string(settings.TransactionID))
 	renameVariables := strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}")
 	f.transactionID = name(renameVariables.Replace(string(id)))
@@ -53,7 +57,7 @@ func (p profile) hasFirewall() bool { return p.firewall != nil }
 
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
-	// All profiles use the same module file, so take it from the first. Skip it if it is already loaded.
+	// All profiles use the same module file, so take it from the first profile. c.modules lists the modules that are loaded anyway.
 	first := slices.IndexFunc(c.profiles, profile.hasFirewall)
 	if first < 0 {
 		return
@@ -87,7 +91,8 @@ func (c conf) writeFirewallRules(w *writer) {
 	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations.
 	wantsCoreRules := func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }
 	if at := slices.IndexFunc(c.profiles, wantsCoreRules); at >= 0 {
-		// Concatenate 'Include setup.conf\nInclude rules/*.conf\n'. It is one directive, so that the setup file's defaults apply to the rules.
+		// Build one quoted argument, such as 'Include setup.conf\nInclude rules/*.conf\n'. The files must be loaded by the same directive, so
+		// that the defaults in the setup file apply to the rules.
 		includes := join{literal("'")}
 		for _, file := range c.profiles[at].firewall.rules {
 			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // unquoted, so that globs are expanded
@@ -112,12 +117,13 @@ func (c conf) enableFirewall(w *writer, p profile) {
 	if id := p.firewall.transactionID; id != "" {
 		w.directive("modsecurity_transaction_id", join{literal(`"`), id, literal(`"`)})
 	}
-	// Repeat the error log's destination to lower its level. The error queue is a file from which Lua copies messages to the real log.
+	// ModSecurity logs its findings at the level info, so this location needs that level. error_log cannot set a level without a destination,
+	// so repeat the global destination. That may be the error queue, a file from which Lua copies messages to the real log.
 	var log value = c.errorLog
 	if c.hasErrorQueue {
 		log = c.errorQueue
 	} else if c.logsToStderr {
 		log = literal("stderr")
 	}
-	w.directive("error_log", log, literal("info")) // ModSecurity logs its findings at this level
+	w.directive("error_log", log, literal("info"))
 }

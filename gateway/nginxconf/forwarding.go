@@ -15,7 +15,8 @@ func forwardingHeaders() []name {
 	return names
 }
 
-// writeForwardingSettings tells forwarding.lua which headers to remove, and which proxies are trusted.
+// writeForwardingSettings tells forwarding.lua which headers to remove, and which proxies are trusted. It writes fields of a Lua table in
+// nginx.conf. For example, assignNames writes `trusted_proxies = { "10.0.0.0/8" },`.
 func (c conf) writeForwardingSettings(w *writer) {
 	assignNames(w, "forwarding", forwardingHeaders())
 	var trusted []name
@@ -31,9 +32,11 @@ func (c conf) writeForwardingSettings(w *writer) {
 	}
 }
 
-// clearedForwardingHeaders returns the forwarding headers with empty values, which makes nginx remove them at no cost per request.
-// This works only if no proxy is trusted and the location sets no headers of its own. Otherwise Lua removes them, because one variable
-// per header would slow down all requests, and gRPC has no room for so many headers.
+// clearedForwardingHeaders returns the forwarding headers with empty values, which makes nginx remove them at no cost per request. It can
+// be used only if no proxy is trusted, and the location sets no headers of its own.
+//
+// In the other cases, Lua removes the headers. Doing that in nginx.conf would take one variable per header, which would slow down all
+// requests. Also, nginx's gRPC module has no room for so many headers.
 func clearedForwardingHeaders() []header {
 	var headers []header
 	for _, h := range forwardingHeaders() {
@@ -42,9 +45,9 @@ func clearedForwardingHeaders() []header {
 	return headers
 }
 
-// clientPort returns the port that clients use to reach a listener. The "published" ports are the public HTTP and HTTPS ports
-// from headgate.yaml. If no listener is bound to the published port, we assume
-// port forwarding, for example from 443 to 8443, and return the published port.
+// clientPort returns the port that clients use to reach a listener. That is usually the listener's own port. But headgate.yaml can name
+// "published" ports, which are the public HTTP and HTTPS ports. If no listener is bound to the published port, we assume port forwarding,
+// for example from 443 to 8443, and return the published port.
 func (c conf) clientPort(l model.Listener) number {
 	published := c.settings.HTTPPort
 	if l.Scheme == model.HTTPS {
@@ -63,15 +66,18 @@ func (c conf) clientPort(l model.Listener) number {
 // declareForwardedPort declares $headgate_port, the client's port as reported to backends. Behind a trusted proxy, it comes from
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
 func (c conf) declareForwardedPort(w *writer) {
-	// Map each listener, such as "https8443", to its published port. This is the fallback if no proxy supplies a port.
-	// The result ends up in $headgate_own_port, unless the PROXY protocol overrides it. w.block takes the body first, and the header last.
+	// The first map turns a listener's scheme and port, such as "https8443", into the port that clients use. It is the fallback if no proxy
+	// supplies a port. listenerPortVariable is normally $headgate_own_port. With the PROXY protocol, it is an intermediate variable, from
+	// which another map derives $headgate_own_port.
+	//
+	// w.block takes the body of the map first, and its first line last.
 	w.block(func() {
 		w.lines("default $server_port;")
 		seen := map[string]bool{}
 		for _, l := range c.listeners {
 			port := number(l.Address.Port())
 			key := join{schemeOf(l.Scheme), port}
-			keyText := string(key.appendTo(nil))
+			keyText := string(key.appendTo(nil)) // the key as it is written, such as "https8443"
 			if client := c.clientPort(l); client != port && !seen[keyText] {
 				seen[keyText] = true
 				w.directive("", key, client) // a map entry has no directive name: "https8443 443;"
@@ -92,8 +98,10 @@ func (c conf) declareForwardedPort(w *writer) {
 		w.directive(`"~*^\s*(?:https|wss)\b"`, publishedHTTPS)
 		w.directive(`"~*^\s*(?:http|ws)\b"`, publishedHTTP)
 	}, "map $http_x_forwarded_proto $headgate_scheme_port")
-	// Prefer the port of the first host in X-Forwarded-Host (8443 in "a.example:8443, b.example"), and X-Forwarded-Port above all. Ignore
-	// these headers from untrusted clients.
+	// Each of these three maps overrides the result of the map before it:
+	//   1. The port of the first host in X-Forwarded-Host, such as 8443 in "a.example:8443, b.example".
+	//   2. X-Forwarded-Port.
+	//   3. If the client is not a trusted proxy, all these headers are ignored.
 	w.lines(
 		`map $http_x_forwarded_host $headgate_host_port {`,
 		`    default $headgate_scheme_port;`,

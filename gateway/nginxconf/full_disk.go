@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// needsFullDiskPage reports whether the nginx location of a profile (a set of proxy settings) must turn a 500 into 507 when a chunked
-// request body runs out of disk space. All of the following must hold:
+// needsFullDiskPage reports whether a profile's location needs an error page that detects a full disk. If a chunked request body runs out
+// of disk space, nginx responds with 500, and that page turns the status into 507. All of the following must hold:
 //   - The disk space for bodies is limited.
 //   - Bodies may exceed 1 MiB, and are buffered instead of streamed.
 //   - Backend errors are not intercepted, or the handler would also catch a backend's 500.
@@ -26,8 +26,9 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	if !c.needsFullDiskPage(p) {
 		return
 	}
-	// A location with its own error_page inherits none from the server. So repeat the server's error_page for 502, which restores the
-	// original status after a declined retry. A location that runs Lua filters already has its own version of that directive.
+	// A location with its own error_page inherits none from the server block. So repeat the server block's error_page for 502, which restores
+	// the original status after the Lua balancer has declined a retry. A location that runs Lua filters (p.Steps) already has its own
+	// error_page for 502.
 	if !p.Steps {
 		w.lines(declinedRetryPage)
 	}

@@ -16,8 +16,8 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 	if c.settings.Rules.HasRequestRules() {
 		w.lines("request_rules = true,")
 	}
-	// nginx is configured to accept names such as X_User, which backends may read as X-User. Lua must then remove such lookalikes of the
-	// client IP header and of the headers that the administrator sets.
+	// With these settings, nginx accepts header names such as X_User, which backends may read as X-User. Lua must then remove such lookalikes
+	// of the client IP header, and of the headers that the administrator sets.
 	if c.http.AllowUnderscoresInHeaders || c.http.AllowInvalidHeaders {
 		w.lines("odd_headers = true,")
 		configured := []name{name(c.http.ClientIPHeader)}
@@ -26,7 +26,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 		}
 		assignNames(w, "configured_headers", configured)
 	}
-	// Lua sets the variables that describe the matched route only if something reads them.
+	// The variables that describe the matched route, such as $headgate_route_name, are set by Lua only if a format reads them.
 	if c.formatsUse(model.RouteVariablePrefix) {
 		w.lines("route_variables = true,")
 	}
@@ -66,7 +66,7 @@ func (c conf) formatsUse(prefix string) bool {
 // Outside a server block, a variable is declared with a map that has only a default: map "" $headgate_route_name { default ""; }.
 func (c conf) declareFormatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariablePrefix) {
-		// RouteVariablePrefix is the prefix "headgate_route_".
+		// RouteVariablePrefix is "headgate_route_". `all` collects the variables, for a final dummy map that reads them.
 		var all literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
 			w.lines(`map "" $` + model.RouteVariablePrefix + part + ` { default ""; }`)
@@ -74,14 +74,15 @@ func (c conf) declareFormatVariables(w *writer) {
 		}
 		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
 	}
-	// declare writes "directive $variable { body }" if the variable is used. Formats write "${name}", so the "}" makes the match exact.
+	// declare writes "directive $variable { body }" if a format uses the variable. formatsUse matches a prefix, and formats spell a variable
+	// as "${name}". So appending "}" to the name makes the match exact.
 	declare := func(directive, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
 			w.lines(directive + " $" + variable + " { " + body + " }")
 		}
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)
-	declare("geo", "headgate_dollar", `default "$";`) // unlike map, geo does not expand "$"
+	declare("geo", "headgate_dollar", `default "$";`) // a literal dollar sign; unlike map, geo does not take "$" for a variable
 	// Extract the trace ID and the span ID from the W3C traceparent header: "00-<32 digits of trace ID>-<16 digits of span ID>-01".
 	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
@@ -116,7 +117,8 @@ func (c conf) writeCustomLogFormat(w *writer) {
 	w.directive("log_format headgate", values...)
 }
 
-// withGlobalHeaders overrides headgate's own request headers with those of the administrator.
+// withGlobalHeaders applies the administrator's settings to headgate's own request headers. A configured header replaces the header of the
+// same name, or else is appended.
 func (c conf) withGlobalHeaders(headers []header) []header {
 	set := func(n name, v value) {
 		if at := slices.IndexFunc(headers, func(h header) bool { return strings.EqualFold(string(h.name), string(n)) }); at >= 0 {

@@ -4,17 +4,17 @@ import (
 	"slices"
 )
 
-// header is a request header that nginx sends to a backend (peer). Its value is any text that is safe to write into nginx.conf, such
-// as a literal (a constant of this package) or a number.
+// header is a request header that nginx sends to a backend. Its value is any text that is safe to write into nginx.conf, such as a literal
+// (a constant of this package) or a number.
 type header struct {
 	name  name
 	value value
 }
 
-// backendHeaders are the headers that a peer gets over any protocol, as in ingress-nginx.
+// backendHeaders returns the headers that a backend gets over any protocol: the standard headers, with the administrator's global changes.
 func (c conf) backendHeaders() []header { return c.withGlobalHeaders(c.standardHeaders()) }
 
-// standardHeaders are the headers for a peer before the administrator's changes.
+// standardHeaders returns the headers that ingress-nginx also sends to a backend. Host is always the first.
 func (c conf) standardHeaders() []header {
 	host := literal("$headgate_host")
 	scheme := literal("$scheme")
@@ -58,7 +58,8 @@ func (c conf) backendRequestHeadersOf(p profile) []header {
 	return headers
 }
 
-// writeRequestHeaders writes the proxy_set_header directives for HTTP/1. If the standard headers are unchanged, it uses joinHeaders.
+// writeRequestHeaders writes the proxy_set_header directives for HTTP/1. Where possible, it packs the standard headers into one directive
+// with joinHeaders, which is faster.
 func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
 	constantSchemeAndPort := c.listener != nil && !c.trustsProxies()
@@ -83,14 +84,15 @@ func setHeaders(w *writer, headers []header) {
 	}
 }
 
-// joinHeaders is an optimization, because nginx spends as much time on each header as Lua spends on all of them.
-// It returns a list in which all standard headers are packed into the value of the first header, Host. In short:
+// joinHeaders packs the standard headers into the value of the first header, Host. That is an optimization: nginx spends as much time on
+// each proxy_set_header as Lua spends on building all headers. For three of the headers, the result looks like this:
 //
 //	proxy_set_header Host "$hg_head\r\nX-Forwarded-Port: 443\r\nX-Scheme: https";
 //	proxy_set_header X-Forwarded-Port "";
 //	proxy_set_header X-Scheme "";
 //
-// Lua fills $hg_head with the host and the headers that vary by request. The empty directives remove the client's own headers.
+// Headers with constant values are written into the value directly. Lua fills $hg_head with the host, followed by the headers whose values
+// vary by request. The directives with empty values remove any such headers that the client has sent.
 func joinHeaders(standard []header) []header {
 	const empty = literal(`""`)
 	const quote = literal(`"`)
@@ -100,7 +102,7 @@ func joinHeaders(standard []header) []header {
 		joined[i] = header{h.name, empty}
 		valueText := h.value.appendTo(nil) // the value as it would appear in nginx.conf
 		isVariable := valueText[0] == '$'
-		if h.value != empty && !isVariable {
+		if h.value != empty && !isVariable { // a header with a variable value is left to Lua
 			packed = append(packed, literal(`\r\n`), h.name, literal(": "), h.value)
 		}
 	}

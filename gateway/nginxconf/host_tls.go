@@ -22,7 +22,8 @@ type hostTLS struct {
 	servers []tlsServer
 	// hosts lists the hostnames that each server block serves.
 	hosts map[serverKey][]model.HostName
-	// authorities has a "host=CA ID" entry for each of those hosts. It tells Lua against which CA this nginx.conf verifies a host's clients.
+	// authorities has an entry "HOST=ID" for each of those hosts, where ID identifies the host's client CA, and is empty if it has none. The
+	// list tells Lua against which CA this nginx.conf verifies a host's clients.
 	authorities []name
 	// sessionCacheSuffix is appended to the name of the TLS session cache, and is "" if no client is verified. It is a hash of the settings
 	// for client verification, so a change gives a new, empty cache. Otherwise a client with a revoked certificate could resume its session.
@@ -46,8 +47,8 @@ var (
 	plainClass  = regexp.MustCompile(`^[\w.-]*$`)
 )
 
-// newHostTLS validates the model again, because its values go into nginx.conf. It skips an invalid server, and stores the error in
-// refused under the server's ID. dir is the directory for the CA and CRL files.
+// newHostTLS converts the model's settings. It validates them again, because they go into nginx.conf. It skips an invalid server, and
+// stores the error in refused under the server's ID. dir is the directory for the CA and CRL files.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
 	validServers := map[string]bool{"": true} // the IDs of the valid servers, including the default server
@@ -89,11 +90,11 @@ func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
 			continue
 		}
 		server := serverKey{id: h.Server, class: h.Class}
-		hostAndClass := host.In(h.Class).Text()
+		hostAndClass := host.In(h.Class).Text() // such as "pay.test", or "pay.test/@internal" for a host of an Ingress class
 		t.hosts[server] = append(t.hosts[server], host)
 		t.authorities = append(t.authorities, name(hostAndClass+"="+h.Authority))
-		// Hash the hosts that affect who is verified. That can include a host without a CA: if *.a.test verifies clients, an entry for
-		// www.a.test exempts that name.
+		// The suffix must change whenever it changes which clients are verified. So hash each host that has a CA. If there are wildcards, also
+		// hash the hosts without a CA: if *.a.test verifies clients, an entry for www.a.test exempts that name.
 		if h.Authority != "" || hasWildcardHost {
 			hashInput = fmt.Appendf(hashInput, "%s %s\n", hostAndClass, h.Server)
 		}
@@ -116,8 +117,8 @@ func checkServer(s *model.TLSServer, dir path) error {
 	return err
 }
 
-// writeServerNames writes one directive for each host. A wildcard of nginx would match several labels, so "*.a.test" becomes the regex
-// "~^[^.]+[.]a[.]test$".
+// writeServerNames writes one server_name directive for each host. A wildcard must match exactly one label, but nginx's own wildcards match
+// several. So "*.a.test" becomes the regex "~^[^.]+[.]a[.]test$".
 func writeServerNames(w *writer, hosts []model.HostName) {
 	for _, h := range hosts {
 		if parent, wildcard := strings.CutPrefix(string(h), "*"); wildcard {
@@ -210,9 +211,10 @@ func (s tlsServer) writeHandshakeSettings(w *writer) {
 	// With optional_no_ca, nginx accepts a client without a trusted certificate, and leaves the decision to the route. 495 is nginx's
 	// internal status for a certificate that it rejects nevertheless.
 	//
-	// A resumed session skips verification, so a client must not resume a session from a.test on b.test. Sessions of this server are
-	// stored in tickets. Older nginx versions resume every session in the default server, which accepts no tickets, and so force a full
-	// handshake. Newer versions do resume it, and Lua then rejects a request for another hostname with 421.
+	// A resumed session skips verification, so a client must not resume a session from a.test on b.test. To prevent that, this server stores
+	// its sessions in tickets:
+	//   - Older nginx versions resume every session in the default server. That server accepts no tickets, which forces a full handshake.
+	//   - Newer versions resume the session, and Lua then rejects a request for another hostname with 421.
 	w.lines(
 		"# nginx verifies; each route decides what it accepts.",
 		"ssl_verify_client optional_no_ca;",

@@ -18,11 +18,12 @@ func (c *conf) setHTTPSettings(s *model.HTTPSettings, brotliModule string) error
 	h := c.http
 	_, err := model.ParseCiphers(h.TLS.Ciphers)
 	errs := []error{err, model.CheckCurves(h.TLS.Curves)}
-	names := append([]string{h.ClientIPHeader, h.LogEscape}, h.TLS.Protocols...)
+	// These settings must be plain words, which parseName checks.
+	words := append([]string{h.ClientIPHeader, h.LogEscape}, h.TLS.Protocols...)
 	for _, header := range h.RequestHeaders {
-		names = append(names, header.Name)
+		words = append(words, header.Name)
 	}
-	for _, n := range names {
+	for _, n := range words {
 		_, err := parseName(n)
 		errs = append(errs, err)
 	}
@@ -43,8 +44,8 @@ func (c *conf) setHTTPSettings(s *model.HTTPSettings, brotliModule string) error
 	return nil
 }
 
-// formatSize writes a size in the largest unit that divides it, such as "8k" for 8192.
-// A value is one argument of a directive, and join concatenates several parts into one argument.
+// formatSize formats a size in the largest unit that divides it, such as "8k" for 8192. The result type, value, is one argument of an nginx
+// directive. number and literal are values, and join concatenates several values into one.
 func formatSize(n int64) value {
 	const kib, mib = 1024, 1024 * 1024
 	switch {
@@ -56,7 +57,7 @@ func formatSize(n int64) value {
 	return number(n)
 }
 
-// formatDuration writes a duration, rounded up to seconds.
+// formatDuration formats a duration as "2h", "5m" or "90s". A fraction of a second is rounded up.
 func formatDuration(d time.Duration) value {
 	switch {
 	case d >= time.Hour && d%time.Hour == 0:
@@ -64,7 +65,7 @@ func formatDuration(d time.Duration) value {
 	case d > time.Minute && d%time.Minute == 0:
 		return join{number(d / time.Minute), literal("m")}
 	}
-	const almostOneSecond = time.Second - time.Nanosecond
+	const almostOneSecond = time.Second - time.Nanosecond // seconds() rounds down, so adding this rounds up
 	return join{seconds(d + almostOneSecond), literal("s")}
 }
 
@@ -87,11 +88,12 @@ func (c conf) writeClientSettings(w *writer) {
 	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), formatSize(h.LargeHeaderBufferBytes))
 	w.lines("client_body_buffer_size 8k;")
 	w.directive("http2_max_concurrent_streams", number(h.MaxConcurrentStreams))
-	if !c.includesSetChunkSize { // an included file may set it, and nginx rejects a duplicate
+	if !c.includesSetChunkSize { // one of the administrator's include files may have this directive, and nginx rejects a duplicate
 		w.lines("http2_chunk_size 16k;") // the largest frame that every client accepts; nginx's default is 8k
 	}
-	if c.hasHTTP3() && !c.includesSetStreamBuffer {
-		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB*1024)) // the window of a stream, in both directions
+	if c.hasHTTP3() && !c.includesSetStreamBuffer { // as above, an include file may have the directive
+		// This is the flow control window of a stream. nginx uses it for both uploads and downloads.
+		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB*1024))
 	}
 	if h.AllowUnderscoresInHeaders {
 		w.lines("underscores_in_headers on;")
@@ -109,7 +111,7 @@ func (c conf) writeGlobalCompression(w *writer) {
 		w.lines(module + " on;")
 		w.directive(module+"_comp_level", number(s.Level))
 		w.directive(module+"_min_length", number(s.MinBytes))
-		// nginx always compresses text/html, and warns of duplicates.
+		// nginx always compresses text/html, and warns if a type is listed twice. So remove text/html and all duplicates.
 		types := slices.Compact(slices.Sorted(slices.Values(s.Types)))
 		types = slices.DeleteFunc(types, func(t string) bool { return strings.EqualFold(t, "text/html") })
 		if len(types) > 0 {
@@ -133,11 +135,11 @@ func (c conf) writeGlobalCompression(w *writer) {
 // An ssl_conf_command in an included file comes later in nginx.conf, and overrides this order.
 const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
-// hasCipherList reports whether anybody has chosen ciphers. The list of a single host counts, too, because the order for TLS 1.3 is
-// set once for all hosts.
+// hasCipherList reports whether a cipher list is configured, either globally or for a single virtual host. A single host's list counts
+// because the order of the TLS 1.3 ciphers can only be set once for all hosts.
 func (c conf) hasCipherList() bool {
 	hasGlobalCiphers := c.http.TLS.Ciphers != model.DefaultHTTP().TLS.Ciphers
-	hasOwnCiphers := func(s tlsServer) bool { return s.List != "" }
+	hasOwnCiphers := func(s tlsServer) bool { return s.List != "" } // List is the OpenSSL cipher list of that server block
 	return hasGlobalCiphers || slices.ContainsFunc(c.hostTLS.servers, hasOwnCiphers)
 }
 
@@ -151,8 +153,8 @@ func (c conf) writeTLSSettings(w *writer) {
 	}
 	w.directive("ssl_ecdh_curve", name(t.Curves))
 	if t.SessionCacheBytes > 0 {
-		// The cache's name changes with the client CAs, which empties it. Otherwise a resumed session would stay verified
-		// against outdated CAs and revocation lists.
+		// sessionCacheSuffix changes whenever the client CAs change, and a new name gives nginx an empty cache. Otherwise a resumed session would
+		// stay verified against outdated CAs and revocation lists.
 		w.directive("ssl_session_cache", join{
 			literal("shared:headgate_tls"), c.hostTLS.sessionCacheSuffix, literal(":"), formatSize(t.SessionCacheBytes),
 		})
@@ -163,7 +165,8 @@ func (c conf) writeTLSSettings(w *writer) {
 	w.lines("")
 }
 
-// noKeepalive disables keepalive for an upstream. nginx enables it by default since 1.29.7, and older versions reject "keepalive 0".
+// noKeepalive disables keepalive for an upstream, which nginx enables by default since 1.29.7. It allows one request per connection,
+// because older versions reject the more obvious "keepalive 0".
 const noKeepalive = literal("keepalive_requests 1;")
 
 // writeKeepalive configures the reuse of backend connections in an upstream block.

@@ -6,15 +6,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file writes the HTTP/3 parts of nginx.conf. In the arguments of a directive, a literal is constant text, and join concatenates
-// its parts. c.clientPort returns the port that clients use for a listener.
+// This file writes the HTTP/3 parts of nginx.conf. In the arguments of a directive, a literal is constant text, and join concatenates its
+// parts. c.clientPort returns the port that clients use for a listener, which may differ from its own port because of port forwarding.
 
 func (c conf) hasHTTP3() bool {
 	return slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.HTTP3 })
 }
 
-// writeQUICListen also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
-// the kernel would spread the packets of one connection over all workers.
+// writeQUICListen writes the listen directive for HTTP/3, if the listener has HTTP/3. The option reuseport gives each worker its own
+// socket. With a shared socket, the packets of one connection would be spread over all workers.
 func (c conf) writeQUICListen(w *writer, l model.Listener) {
 	if !l.HTTP3 {
 		return
@@ -36,15 +36,15 @@ func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	}
 }
 
-// declareHostVariable declares $headgate_host, the client's Host header as backends receive it. HTTP/3 has no Host header, and nginx drops
-// the port of :authority, so we append the client's port unless it is 443.
+// declareHostVariable declares $headgate_host, the client's Host header as backends receive it. HTTP/3 has :authority instead of a Host
+// header, and nginx drops its port. So for HTTP/3, the variable is $host plus the port that the client has used, unless that is 443.
 func (c conf) declareHostVariable(w *writer) {
 	if !c.hasHTTP3() {
 		w.lines(`map "" $headgate_host { default $http_host; }`)
 		return
 	}
 	w.lines(`map $server_protocol $headgate_host { default $http_host; HTTP/3.0 $headgate_authority; }`)
-	// Map each listener's port to the authority. Clients may use a different port than the listener, because of port forwarding.
+	// $headgate_authority is that value for HTTP/3. It depends on the listener's port. Only ports other than 443 need an entry.
 	w.block(func() {
 		w.lines("default $host;")
 		seen := map[number]bool{}

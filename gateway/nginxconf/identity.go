@@ -35,8 +35,10 @@ var (
 	errNoTLSDir   = errors.New("there is no folder for its PEM files")
 )
 
-// newIdentity validates the model again, because its values go into nginx.conf. It does not parse the PEM files, which are placed in dir.
+// newIdentity converts the model's settings. It validates them again, because they go into nginx.conf. The PEM files get paths in dir, and
+// their content is not parsed.
 func newIdentity(settings *model.Identity, dir path) (*identity, error) {
+	// A Depth of 0 means the default of 1. settings.ServerName is the flag for sending SNI.
 	out := &identity{id: name(settings.ID), verifyDepth: max(1, number(settings.Depth)), sendSNI: settings.ServerName}
 	// The ID becomes part of file and pool names, so it must be hexadecimal.
 	if settings.ID == "" || strings.Trim(string(settings.ID), "0123456789abcdef") != "" {
@@ -85,8 +87,8 @@ func (i *identity) pool(p model.Protocol) value {
 	return join{literal("headgate_"), name(p), literal("_"), i.id}
 }
 
-// writeDirectives writes the proxy_ssl_* or grpc_ssl_* directives; module is "proxy" or "grpc". i may be nil.
-// The protocols are always written, because the default of nginx 1.22 lacks TLS 1.3.
+// writeDirectives writes the proxy_ssl_* or grpc_ssl_* directives; module is "proxy" or "grpc". The TLS versions are written even if i is
+// nil, because the default of nginx 1.22 lacks TLS 1.3.
 func (i *identity) writeDirectives(w *writer, module literal) {
 	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
 	if i != nil && len(i.protocols) > 0 {

@@ -34,14 +34,15 @@ type Include struct {
 	// Hash identifies Text, which is omitted when a Layout is sent to another process.
 	Hash string `json:"Hash"`
 	Text []byte `json:"-"`
-	// SetsChunkSize says that the file has http2_chunk_size at the level of http, where it replaces headgate's default.
+	// SetsChunkSize is true if the file is in the http context and has the directive http2_chunk_size. headgate then omits its own default,
+	// because nginx rejects a duplicate.
 	SetsChunkSize bool `json:"SetsChunkSize,omitempty"`
-	// SetsStreamBuffer says the same of http3_stream_buffer_size.
+	// SetsStreamBuffer is like SetsChunkSize, but for the directive http3_stream_buffer_size.
 	SetsStreamBuffer bool `json:"SetsStreamBuffer,omitempty"`
 }
 
-// RestoreInclude builds an Include without validating the file. Use it for a file that NewInclude has already accepted, for example a
-// saved copy after a restart. The rules may have changed in an upgrade since then.
+// RestoreInclude builds an Include without validating the file. Use it for a file that NewInclude has already accepted, for example a saved
+// copy after a restart. Validating such a file again could fail, because an upgrade may have made the rules stricter.
 func RestoreInclude(context Context, file, hash string, text []byte) Include {
 	directives, _ := nginxsyntax.Parse(string(text)) // If the text is damaged, nginx -t reports that later.
 	sets := func(name string) bool {
@@ -71,7 +72,7 @@ func NewInclude(context Context, file string, text []byte) (Include, error) {
 
 var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 
-// CopyName is the name of the file that nginx reads, in Layout.TLSDir. An example is "<hash>-server-logging.conf".
+// CopyName returns the name of the file's copy in Layout.TLSDir, which is what nginx reads. An example is "<hash>-server-logging.conf".
 func (i Include) CopyName() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
 
 // directiveRule forbids or allows some directives in some contexts.
@@ -170,8 +171,8 @@ func checkDirective(context Context, d nginxsyntax.Directive) error {
 	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
 }
 
-// prepareIncludes computes the paths of the copies. A private nginx, which only simulates requests for `headgate explain`, gets no
-// includes, because they may open ports and files.
+// prepareIncludes computes the paths of the copies of the include files, and stores them in c. A private nginx, which only simulates
+// requests for `headgate explain`, gets no includes, because they may open ports and files.
 func (c *conf) prepareIncludes(l Layout) error {
 	if l.Private {
 		return nil

@@ -9,8 +9,8 @@ import (
 // maxControlBodySize limits the body of a control request. It must fit the largest configuration record, which is 1 MiB plus a header.
 const maxControlBodySize = literal("2m")
 
-// writeControlServer writes the server through which the daemon sends configuration to Lua. That includes private keys,
-// so the body buffer is as large as the body limit, and nothing is ever written to a temporary file.
+// writeControlServer writes the server through which the daemon pushes configuration to Lua. The configuration includes private keys, which
+// must never be written to a temporary file. So the body buffer is as large as the body limit.
 func (c conf) writeControlServer(w *writer) {
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.controlSocket.text})

@@ -23,7 +23,7 @@ type Layout struct {
 	HTTP3 bool `json:"HTTP3"`
 	// NoThreads is set if nginx does not know thread_pool.
 	NoThreads bool `json:"NoThreads"`
-	// NginxVersion exists only for the `headgate diff` command of the first release, which needs it. Render does not read it.
+	// NginxVersion is not read by Render. It exists only because the `headgate diff` command of the first release expects it.
 	NginxVersion string `json:"NginxVersion"`
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty).
 	Modules []string `json:"Modules"`
@@ -35,10 +35,10 @@ type Layout struct {
 	// User and Group become nginx's "user" directive; empty leaves it out (nginx does not run as root).
 	User  string `json:"User"`
 	Group string `json:"Group"`
-	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
+	// Daemon lets nginx detach itself. If it is false, nginx stays in the foreground, as a child of the process that has started it.
 	Daemon bool `json:"Daemon"`
-	// ExplicitRetries distinguishes "upstreams.nextUpstream: error timeout" in headgate.yaml from the default, which has the same value.
-	// By default, only Ingresses retry a request after a read timeout. If the setting is written out, Gateway API routes do so too.
+	// ExplicitRetries is set if headgate.yaml has the key upstreams.nextUpstream, even with its default value "error timeout". Without the
+	// key, only Ingresses retry a request after a read timeout. With it, Gateway API routes follow the setting too.
 	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
@@ -69,15 +69,15 @@ type Layout struct {
 	LuaPath  string `json:"LuaPath"`
 	LuaCPath string `json:"LuaCPath"`
 
-	// DefaultCertificate and DefaultKey are PEM files that nginx reads at start: the certificate of
-	// handshakes for which no other one is found. Required with a listener of scheme https.
+	// DefaultCertificate and DefaultKey are the PEM files of the certificate that nginx uses if no other certificate matches a handshake. They
+	// are required if there is an HTTPS listener.
 	DefaultCertificate string `json:"DefaultCertificate"`
 	DefaultKey         string `json:"DefaultKey"`
-	// CAPaths are files and folders, separated by colons, with authorities that the daemon trusts besides those of the distribution.
+	// CAPaths is a colon-separated list of files and folders with CA certificates, which the daemon trusts in addition to the system's.
 	CAPaths string `json:"CAPaths,omitzero"`
 
-	// The Keep fields retain parts of the running nginx.conf. Routes are pushed to nginx only after a reload, so for a moment the old
-	// routes run with the new nginx.conf, and still need those parts.
+	// The fields whose names start with Keep retain parts of the running nginx.conf. New routes are pushed to nginx only after a reload. So
+	// for a moment, the old routes run with the new nginx.conf, and still need those parts.
 	//
 	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration.
 	KeepProfiles []model.Profile `json:"KeepProfiles"`
@@ -89,7 +89,7 @@ type Layout struct {
 	TLSDir string `json:"TLSDir"`
 	// Includes are files with the administrator's own nginx directives. They are copied into TLSDir.
 	Includes []Include `json:"Includes,omitempty"`
-	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
+	// KeepLogPhase writes the Lua hook for the log phase even if the model does not need it. Set it if the running configuration has that hook
 	// (Config.LogPhase).
 	KeepLogPhase bool `json:"KeepLogPhase"`
 	// KeepPassthrough likewise keeps the support for TLS passthrough (Config.Passthrough).
@@ -122,8 +122,8 @@ func (l Layout) Sockets() []string {
 	}
 }
 
-// On these sockets, internal servers respond with 503, one per backend protocol. They get a request whose last endpoint disappeared
-// between routing and balancing, because the Lua balancer itself can only fail with 500.
+// On these sockets, internal servers respond with 503, one server for each backend protocol. If a request's last endpoint disappears
+// between routing and balancing, the request is sent there. The Lua balancer cannot respond with 503 itself; it can only fail with 500.
 const (
 	unavailableSocket      = "unavailable.sock"
 	unavailableHTTP2Socket = "unavail-h2.sock"
@@ -248,7 +248,7 @@ func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 		parser.record("ControlSocket", fmt.Errorf("%q is too long for a unix socket; choose a runtime directory with a shorter name", longest))
 	}
 	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
-	parser.errs = append(parser.errs, c.setHTTPSettings(m.Settings.HTTP, l.Brotli))
+	parser.errs = append(parser.errs, c.setHTTPSettings(m.Settings.HTTP, l.Brotli)) // may be nil; errors.Join drops nil errors
 
 	c.luaPath = parser.searchPath("LuaPath", l.LuaPath)
 	c.luaCPath = parser.searchPath("LuaCPath", l.LuaCPath)
@@ -263,7 +263,7 @@ func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 		parser.record("OpenFiles", fmt.Errorf("%d is negative; write 0 to inherit the limit", l.OpenFiles))
 	}
 	parser.errs = append(parser.errs, c.prepareIncludes(l), checkSettings(m))
-	return c, errors.Join(parser.errs...) // Join drops the nil errors.
+	return c, errors.Join(parser.errs...)
 }
 
 func (c *conf) setSocketPaths(l Layout, parser *layoutParser) {

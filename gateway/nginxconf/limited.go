@@ -6,8 +6,9 @@ import "headgate/gateway/model"
 //   - nginx must wait for the response after the client has left, because the pod usually keeps working on the request.
 //   - Some connections must not be kept alive, because servers such as Apache prefork spend a thread on each idle connection.
 //
-// So if any Service has limits, each location gets a copy whose name ends in "_limited", and two pools (upstream blocks) without
-// keepalive are added. lua/headgate/route/limited.lua chooses among them for each request.
+// So if any Service has limits, nginx.conf gets two additions. Each location gets a copy whose name ends in "_limited", and which waits for
+// the response. And there are two more pools (upstream blocks), which have no keepalive. For each request, lua/headgate/route/limited.lua
+// decides whether to use them.
 
 func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
 
@@ -30,8 +31,8 @@ func (c conf) writeConcurrencyLimitLocations(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return
 	}
-	// c and p are values, not pointers, so the limited flag affects only the locations written here.
-	// A profile can have extra locations for large uploads, which get "_limited" copies too.
+	// c and p are values, not pointers, so setting forConcurrencyLimits affects only the locations written here. A profile can have extra
+	// locations for large uploads, which get "_limited" copies too.
 	c.defaultProfile.forConcurrencyLimits = true
 	c.writeDefaultLocation(w, "@headgate_limited")
 	c.writeDefaultUploadCopies(w)
@@ -50,7 +51,8 @@ func writeIgnoreClientAbort(w *writer, module literal, p profile) {
 	}
 }
 
-// writeLimitedPools writes the two upstream blocks. Lua chooses the pod for each request; the socket is only the block's fallback server.
+// writeLimitedPools writes the two upstream blocks without keepalive. Lua chooses the pod for each request. If there is none, nginx uses
+// the given socket, which responds with 503.
 func (c conf) writeLimitedPools(w *writer) {
 	if c.hasConcurrencyLimits {
 		writePoolWithoutKeepalive(w, "limited_http", c.unavailableSocket)
@@ -58,7 +60,8 @@ func (c conf) writeLimitedPools(w *writer) {
 	}
 }
 
-// writeConcurrencyLimitSettings tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
+// writeConcurrencyLimitSettings tells Lua that the "_limited" copies exist. It also passes on the body size limit of "location /", because
+// Lua must check Content-Length itself before it sends a request to a copy.
 func (c conf) writeConcurrencyLimitSettings(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return

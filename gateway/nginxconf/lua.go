@@ -20,8 +20,8 @@ const (
 	// 128 bytes of storeBytes and 64 bytes of storeIndexBytes. There is also room for plugins to store 2,250 strings of 4 KiB.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
-	// limitsBytes is where release 0.3 kept counters and bans. The store takes them over after an upgrade. The size must not
-	// change, because nginx empties a dict that is resized.
+	// limitsBytes is the dict in which release 0.3 keeps counters and bans. After an upgrade from that release, the key-value store imports
+	// them. The size must not change, because nginx empties a dict that is resized.
 	limitsBytes = literal("32m")
 	// The last two dicts are caches, and evict the least recently used entry. loginsBytes holds refreshed login sessions.
 	// verdictsBytes holds about 60,000 responses of authentication servers and digest nonces.
@@ -33,7 +33,8 @@ const (
 // each, because nginx -t does not parse Lua. All logic lives in files that the tests compile.
 // generation identifies this version of nginx.conf, so that a worker can report which version it runs.
 func (c conf) writeLuaSetup(w *writer, generation name) {
-	// Put headgate's modules first in the search path. luaPath needs no separator if it is ";;", which stands for the built-in path.
+	// Put headgate's modules first in the search path. c.luaPath may be ";;", which stands for the built-in path, and already starts with a
+	// separator.
 	separator := ";"
 	if strings.HasPrefix(c.luaPath.text, separator) {
 		separator = ""
@@ -52,7 +53,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 		"lua_shared_dict headgate_logins "+loginsBytes+";",
 		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",
 		"lua_regex_match_limit 100000;",
-		"lua_malloc_trim 50000;", // the default of 1,000 causes page faults that cost 1 % of a request's time
+		"lua_malloc_trim 50000;", // trim the heap every 50,000 requests; the default of 1,000 causes page faults that cost 1 % of the time
 		"lua_regex_cache_max_entries 65536;",
 	)
 	c.declareOutboxes(w) // dicts in which workers queue data for the daemon
@@ -108,13 +109,14 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	c.writeCacheSettings(w)
 	c.writeConcurrencyLimitSettings(w)
 	c.writeUploadSettings(w)
-	// By default, Lua does not retry a request of a Gateway API route after a read timeout. Configured retry conditions override that.
+	// By default, Lua does not retry a request of a Gateway API route after a read timeout. If the administrator has configured the retry
+	// conditions, this flag makes Lua follow those instead.
 	if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
 		w.lines("custom_retries = true,")
 	}
 	c.writeCAPaths(w)
 	if c.hasErrorQueue {
-		c.assignValue(w, "error_queue", c.errorQueue)
+		c.assignValue(w, "error_queue", c.errorQueue) // the file from which Lua copies nginx's messages to the real error log
 	}
 	if c.passthrough {
 		c.assignValue(w, "passthrough", c.passthroughSocket())
@@ -137,7 +139,8 @@ func (c conf) writeLuaNameLists(w *writer) {
 			profilesWithOwnHeaders = append(profilesWithOwnHeaders, name(p.Name()))
 		}
 	}
-	// Name the profile that has the default settings plus filters. Lua can often run those filters without an internal redirect.
+	// Write the name of the profile that differs from the default profile only in running filters. For a route with that profile, Lua can
+	// often run the filters without an internal redirect.
 	c.writePlainFilterProfile(w)
 	assignNames(w, "streaming", streamingProfiles)
 	assignNames(w, "own_headers", profilesWithOwnHeaders)
@@ -171,7 +174,8 @@ func (c conf) writeCAPaths(w *writer) {
 // writeReservedHost tells Lua that only one namespace may serve the hostname of headgate's dashboard. Otherwise a tenant's route for
 // *.example.com could take requests for dashboard.example.com.
 //
-// It writes nothing if no host is reserved, or if the host is an IPv6 address, which parseName rejects. No wildcard matches an address.
+// It writes nothing if no host is reserved. It also writes nothing if the host is an IPv6 address, which parseName rejects. An address
+// needs no reservation, because no wildcard matches it.
 func (c conf) writeReservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
 	namespace, namespaceErr := parseName(c.settings.ReservedFor)

@@ -45,11 +45,12 @@ func (c conf) renderFile(generation name) []byte {
 	return w.bytes()
 }
 
-// workerConnections lowers the configured number to what the limit of open files allows. nginx then closes idle clients, and the
-// overload protection starts, before a worker runs out of file descriptors. A sixteenth of them is left for temporary files.
+// workerConnections returns the configured number of connections per worker, lowered to what the limit of open files allows. A worker must
+// reach its connection limit before it runs out of file descriptors, because only that limit makes nginx close idle connections, and starts
+// the overload protection. A sixteenth of the descriptors is left for temporary files.
 func (c conf) workerConnections() int {
-	const alwaysOpen = 32          // such as logs, and the spare descriptors of the control socket
-	if c.openFiles <= alwaysOpen { // also if it is 0, which means that nginx inherits its limit
+	const alwaysOpen = 32          // descriptors for the logs, the control socket and the like
+	if c.openFiles <= alwaysOpen { // this includes 0, which means that nginx inherits its limit, so the limit is unknown
 		return c.settings.WorkerConnections
 	}
 	return min(c.settings.WorkerConnections, (c.openFiles-alwaysOpen)*15/16)
@@ -88,8 +89,8 @@ func (c conf) writeMainContext(w *writer) {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
 	w.lines("pcre_jit on;")
-	// The pool hashes passwords. It is declared only if a route may need it, because with a second thread,
-	// libc and the kernel take locks for every request.
+	// This thread pool hashes passwords. It is declared only if a route may need it. As soon as a worker has a second thread, libc and the
+	// kernel take locks for every request.
 	if !c.noThreads && c.mayHashPasswords() {
 		w.lines("thread_pool headgate_passwords threads=1;")
 	}
@@ -140,7 +141,7 @@ func (c conf) writeHTTPDefaults(w *writer) {
 		"proxy_read_timeout 60s;",
 		"proxy_buffer_size 32k;",
 		"proxy_buffers 4 32k;",
-		"proxy_max_temp_file_size 0;", // or any backend could fill the disk by sending X-Accel-Buffering: yes
+		"proxy_max_temp_file_size 0;", // otherwise any backend could fill the disk by sending X-Accel-Buffering: yes
 		"proxy_redirect off;",
 		"proxy_intercept_errors off;",
 		"# A peer must not send a request on into another location, past the router.",

@@ -28,8 +28,8 @@ type Config struct {
 	// Generation is a hash of the text (16 hex digits). It appears in the text once, so that a worker can report which text it was
 	// started with.
 	Generation string `json:"Generation"`
-	// Profiles maps the name of each profile's location to the hash of its text. The default
-	// profile is not among them: it is inlined and part of Globals.
+	// Profiles maps the name of each profile's location to the hash of that location's text. The default profile is missing here, because it
+	// is written into "location /", and so is covered by Globals.
 	Profiles map[string]string `json:"Profiles"`
 	// ProfileList holds the profiles themselves, sorted by name. The next Render gets them as Layout.KeepProfiles, so that the old
 	// routes keep working between a reload and the arrival of the new routes.
@@ -37,19 +37,18 @@ type Config struct {
 	// Identities (TLS settings for connections to backends) and FastCGI (parameters) are referenced by ProfileList, and sorted by ID.
 	Identities []*model.Identity `json:"Identities"`
 	FastCGI    []*model.FastCGI  `json:"FastCGI"`
-	// HostTLS, copied from the model, describes the server blocks of virtual hosts with their own TLS settings. Their PEM files are in
-	// Files, and an invalid server block appears in Refused under its ID.
+	// HostTLS, copied from the model, describes the server blocks of virtual hosts with their own TLS settings. Their PEM files are in Files.
 	HostTLS model.HostTLS `json:"HostTLS"`
 	// Files are the certificates and includes that Text references, sorted by path.
 	Files []File `json:"Files"`
-	// Refused maps the name of each profile that could not be written to the reason: something that it references is missing or invalid.
-	// A correctly built model has no such profile.
+	// Refused maps the name of each profile, or the ID of each server block in HostTLS, that could not be written to the reason. The reason is
+	// that something it references is missing or invalid. For a correctly built model, Refused is empty.
 	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string `json:"Listeners"`
 	// LogPhase reports that Lua runs at the end of each request (see Model.NeedsLogPhase).
 	LogPhase bool `json:"LogPhase"`
-	// Passthrough reports that the proxy can hand TLS connections to the stream process, the separate nginx for TCP and UDP.
+	// Passthrough reports that the proxy can hand TLS connections to the stream process.
 	Passthrough bool `json:"Passthrough"`
 	// Limited reports that the proxy has the locations and pools for upstreams with concurrency limits.
 	Limited bool `json:"Limited,omitzero"`
@@ -57,8 +56,8 @@ type Config struct {
 	Globals string `json:"Globals"`
 }
 
-// ProfileName is the name of the profile's named location, without the "@". The default profile
-// has a name too, but no named location: it is inlined.
+// ProfileName returns the name of the profile's named location, without the "@". The default profile has a name too, although it is written
+// into "location /".
 func ProfileName(p model.Profile) string { return p.Name() }
 
 // generationPlaceholder is the placeholder for the generation while the hash is computed. It has the same length.
@@ -67,7 +66,7 @@ const generationPlaceholder = "0000000000000000"
 // Render returns nginx.conf for a model. It fails if a field of the layout is missing or unsafe to write, or if a setting is out of
 // range. Kubernetes objects cannot make it fail.
 func Render(m *model.Model, layout Layout) (Config, error) {
-	input, err := layout.toRenderInput(m)
+	input, err := layout.toRenderInput(m) // input is a conf, the struct that holds all validated inputs of nginx.conf
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: %w", err)
 	}
@@ -132,7 +131,7 @@ func effectiveListeners(m *model.Model, layout Layout) []model.Listener {
 func (c *conf) chooseOptionalParts(m *model.Model, layout Layout) {
 	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
 	needsLogPhase := m.NeedsLogPhase() || responsesUseDisk || c.hasAccessLog
-	c.logPhase = needsLogPhase || layout.KeepLogPhase
+	c.logPhase = needsLogPhase || layout.KeepLogPhase // a log_by_lua hook at the end of each request
 
 	c.hasConcurrencyLimits = layout.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
 
@@ -174,7 +173,8 @@ func (c *Config) addProfileResources(profiles []profile, resolver profileResolve
 	slices.SortFunc(c.Files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
 }
 
-// hashGlobalSettings hashes nginx.conf without the parts that are compared separately, such as listeners and profiles.
+// hashGlobalSettings returns Config.Globals. It hashes nginx.conf without the parts that gateway/plan compares separately, such as
+// listeners and profiles.
 func (c conf) hashGlobalSettings() string {
 	// c is a copy, so these changes do not reach the caller.
 	c.profiles = nil
@@ -182,9 +182,10 @@ func (c conf) hashGlobalSettings() string {
 	c.hasConcurrencyLimits = false
 	c.hostTLS = hostTLS{}
 	c.passthrough = false
-	// One listener of each scheme covers what all servers have in common.
+	// Replace the real listeners by one dummy of each scheme, so that the hash still covers the directives that all server blocks have.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
-	// Fixed values keep the location and version of the Lua code, and the shared memory size for the routes, out of the hash.
+	// Use fixed values for the folder and the version of the Lua code, and for the size of the shared memory that holds the routes. A change
+	// of these must not change the hash.
 	c.luaDir = path{"/lua"}
 	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes

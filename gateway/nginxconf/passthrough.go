@@ -10,6 +10,7 @@ import (
 // usesPassthrough reports whether any hostname uses TLS passthrough, so that nginx must inspect the SNI of each handshake.
 // The hostnames themselves are sent to Lua at run time.
 func usesPassthrough(m *model.Model) bool {
+	// m.Streams lists the TCP and UDP services. A stream with a ServerName is selected by SNI, which is TLS passthrough.
 	return slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName != "" })
 }
 
@@ -18,8 +19,9 @@ func (c conf) passthroughSocket() path {
 	return path{filepath.Join(filepath.Dir(c.controlSocket.text), "passthrough.sock")}
 }
 
-// writeClientHelloPhase writes the phase that handles passthrough and shared session ticket keys. Every HTTPS server needs it,
-// because newer nginx versions select the server before they run the phase.
+// writeClientHelloPhase writes the Lua hook for the TLS ClientHello. Despite its name, pass_through() does two things: it handles TLS
+// passthrough, and the session ticket keys that the edge hosts share. Every HTTPS server block needs the hook, because newer nginx versions
+// select the server block before they run it.
 func (c conf) writeClientHelloPhase(w *writer) {
 	if c.passthrough || c.sharesTickets() {
 		w.lines(`ssl_client_hello_by_lua_block { headgate.pass_through() }`)

@@ -7,8 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// Pools is the number of keepalive pools (upstream blocks) over which backend connections are spread. nginx scans a pool linearly.
-// With 1,000 endpoints in one pool, a request costs up to three times as much. With 64 pools, the cost is too small to measure.
+// Pools is the number of keepalive pools (upstream blocks) over which backend connections are spread. Several pools are needed because
+// nginx searches a pool linearly. With 1,000 endpoints in one pool, a request costs up to three times as much as usual. With 64 pools, the
+// cost of the search is too small to measure.
 const Pools = 64
 
 // poolLengths is the number of different lengths to which poolName pads the names.
@@ -44,9 +45,11 @@ func (c conf) writePools(w *writer) {
 	c.writeLimitedPools(w) // for Services with concurrency limits
 }
 
-// poolName returns the name of the i-th pool, such as "03_http___". The Lua balancer computes the same names. For each request, nginx
-// compares the name with the names of all upstreams, and compares the lengths first. The padding therefore ends most comparisons
-// early, which saves 1 % of a request's time. Names are short because nginx scans them several times.
+// poolName returns the name of the i-th pool for plain HTTP, such as "03_http___". The Lua balancer computes the same names.
+//
+// The padding with underscores is an optimization. For each request, nginx compares the name with the names of all upstream blocks, and
+// compares their lengths first. Names of different lengths end most comparisons early, which saves 1 % of a request's time. The names are
+// also kept short, because nginx scans them several times.
 func poolName(i int) value {
 	tens, ones := number(i/10), number(i%10)
 	padding := literal(strings.Repeat("_", i%poolLengths))
@@ -78,7 +81,7 @@ func (c conf) writeDedicatedPools(w *writer) {
 			c.writeKeepalivePool(w, p.pool(), c.unavailableTLSSocket)
 		case p.Protocol == model.ProtocolFastCGI && !seen[fastCGIKey]:
 			seen[fastCGIKey] = true
-			w.block(func() { writeLuaBalancer(w, c.unavailableSocket) }, "upstream", fastCGIPool)
+			w.block(func() { writeLuaBalancer(w, c.unavailableSocket) }, "upstream", fastCGIPool) // without keepalive settings
 		}
 	}
 }

@@ -30,7 +30,7 @@ type profile struct {
 	copyOf               string     // in a variant for uploads: the name of the original profile
 }
 
-// compareProfiles orders by name.
+// compareProfiles orders profiles by name.
 func compareProfiles(a, b profile) int { return strings.Compare(a.Name(), b.Name()) }
 
 // profileResolver looks up the TLS identities, FastCGI parameters and ModSecurity files that profiles reference.
@@ -92,15 +92,18 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 	return resolved, fmt.Errorf("no request is proxied over %q", p.Protocol)
 }
 
-// collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
-// running lists the profiles of the running configuration, which are dropped silently if they have become invalid.
+// collectProfiles returns the distinct profiles that need a named location, sorted by name. It also returns the errors of the model's
+// invalid profiles.
+//
+// running lists the profiles of the running configuration. They are included too, so that the old routes keep working until the new routes
+// are pushed. If one of them has become invalid, it is dropped silently.
 func collectProfiles(
 	m *model.Model, running []model.Profile, resolver profileResolver,
 ) (profiles []profile, errorsByName map[string]string) {
 	byName := map[string]profile{}
 	errorsByName = map[string]string{}
 	add := func(p model.Profile) error {
-		if p == m.Settings.DefaultProfile {
+		if p == m.Settings.DefaultProfile { // it is written into "location /", and needs no named location
 			return nil
 		}
 		resolved, err := resolver.resolve(p)
@@ -125,7 +128,7 @@ func collectProfiles(
 	return profiles, errorsByName
 }
 
-// profilesOf gives the profiles of the routes, each once.
+// profilesOf returns the distinct profiles of the model's routes.
 func profilesOf(m *model.Model) []model.Profile {
 	if m.Profiles != nil { // the list is already computed
 		return m.Profiles
@@ -214,8 +217,9 @@ func (p profile) setsOwnHeaders() bool {
 	return overridesHost || hasLuaFilters
 }
 
-// pool returns the name of the profile's upstream block. A TLS identity and FastCGI each have a block of their own. Its name is
-// written as a constant, which saves nginx a lookup per request. In all other cases, Lua chooses the block.
+// pool returns the upstream block to which a gRPC or FastCGI location passes its requests. A TLS identity and FastCGI each have a block of
+// their own, whose name is written as a constant, which saves nginx a lookup per request. In all other cases, Lua chooses the block and
+// puts its name into $hg_pool.
 func (p profile) pool() value {
 	switch {
 	case p.resolvedIdentity != nil:
@@ -249,7 +253,7 @@ func writeDefaultTimeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
 
-// The defaults in nginx.conf, which a location does not need to repeat.
+// These are the default sizes. A location does not need to repeat a default that the http block already sets.
 const (
 	defaultBufferKiB = number(model.DefaultBufferKiB)
 	defaultBuffers   = number(4)
@@ -333,15 +337,16 @@ func (c conf) limitedByBodySpace(p profile) bool {
 	return p.BodyClass == model.BodyUnlimited && !p.StreamsRequestBody() && c.settings.BodySpaceBytes > 0
 }
 
-// writeRequestBodyLimits writes the size limit, the memory buffer and the read timeout of request bodies.
-// In a named location, nginx applies the size limit only to bodies of unknown length, so the Lua router checks Content-Length itself.
+// writeRequestBodyLimits writes the size limit, the memory buffer and the read timeout of request bodies. In a named location, nginx
+// applies the size limit only to bodies of unknown length. For all other bodies, the Lua router checks Content-Length itself.
 func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	if c.limitedByBodySpace(p) {
 		w.directive("client_max_body_size", number(c.settings.BodySpaceBytes)) // nothing else stops a chunked body before the disk is full
 	} else {
 		writeMaxBodySize(w, p.BodyClass)
 	}
-	// A client may pause in a streamed body, such as a gRPC stream, for at least a minute. Raise the global timeout if it is shorter.
+	// A client may pause in a streamed body, such as a gRPC stream, for p.BodyMinutes, and always for at least a minute. Override the global
+	// timeout if it is shorter than that, unless an nginx snippet sets its own timeout.
 	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
 	snippetSetsTimeout := p.Tuning.BodySeconds != 0
 	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {
@@ -362,7 +367,7 @@ func writeMaxBodySize(w *writer, limit model.BodyClass) {
 		size = number(0)
 	case bytes%mib != 0:
 		size = bytes
-	case bytes <= 0: // The limit cannot be parsed. Writing 0 would allow any size, so use nginx's default.
+	case bytes <= 0: // The limit is invalid. Writing 0 would allow any size, so use nginx's default.
 		size = literal("1m")
 	default:
 		size = join{bytes / mib, literal("m")}
@@ -399,6 +404,7 @@ func newFastCGI(f *model.FastCGI) (fastcgi, error) {
 		out.index = name(index)
 	}
 	for _, p := range f.Params {
+		// A parameter has either a constant Value or an nginx Variable. Turn it back into text, which ParseFastCGIParam validates.
 		text := p.Value
 		if p.Variable != "" {
 			text = "$" + p.Variable
@@ -420,12 +426,13 @@ func (f fastcgi) hasParam(n name) bool {
 	return slices.ContainsFunc(f.params, func(p param) bool { return p.name == n })
 }
 
-// fastCGIPool is the only FastCGI pool. Its connections end with their request, as in ingress-nginx: an idle one would occupy one
-// of the few processes of a PHP-FPM.
+// fastCGIPool is the only FastCGI pool. As in ingress-nginx, it has no keepalive, because an idle connection would occupy one of PHP-FPM's
+// few processes.
 const fastCGIPool = literal("headgate_fastcgi")
 
-// writeFastCGIProxy writes the directives for a FastCGI backend. nginx passes each request header as HTTP_<NAME>, unless a parameter has
-// that name. So we set the headers that identify the client, and "Proxy", to keep clients from forging them.
+// writeFastCGIProxy writes the directives for a FastCGI backend. nginx passes each of the client's headers as the parameter HTTP_<NAME>,
+// unless nginx.conf sets a parameter of that name. So this function sets parameters for the headers that clients must not forge, such as
+// X-Real-IP and Proxy.
 func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	writeResponseBuffers(w, "fastcgi", p)
 	w.lines("fastcgi_ignore_headers X-Accel-Redirect;")
@@ -436,6 +443,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	if p.resolvedFastCGI.index != "" {
 		w.directive("fastcgi_index", p.resolvedFastCGI.index)
 	}
+	// writeDefaultParam writes a parameter, unless the user has configured one of that name.
 	writeDefaultParam := func(n name, v value, flags ...value) {
 		if !p.resolvedFastCGI.hasParam(n) {
 			w.directive("fastcgi_param", append([]value{n, v}, flags...)...)
@@ -463,7 +471,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	}
 	writeDefaultParam("HTTPS", https, literal("if_not_empty"))
 	for _, h := range c.backendRequestHeadersOf(p) {
-		if h.name == "X-Forwarded-Port" {
+		if h.name == "X-Forwarded-Port" { // this header has the port that the client has used
 			writeDefaultParam("SERVER_PORT", h.value)
 		}
 		suffix := strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_") // "X-Real-IP" becomes "X_REAL_IP"

@@ -4,7 +4,8 @@ import "strings"
 
 // This file writes the parts of nginx.conf that find the client's IP, port and scheme behind a proxy or load balancer. Once nginx has
 // replaced $remote_addr with the client IP, $realip_remote_addr holds the address of the TCP peer.
-// prefix, name and literal mark the type of a directive's argument: a CIDR, a name, or text that is written as it is.
+//
+// The types prefix, name and literal mark the argument of a directive as a CIDR, a validated word, or constant text.
 
 // trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
 func (c conf) trustsProxies() bool {
@@ -40,7 +41,7 @@ func (c conf) writeRealIP(w *writer) {
 	switch {
 	case c.proxyProtocol:
 		w.lines("real_ip_header proxy_protocol;")
-		return
+		return // the PROXY protocol has only one client address, so real_ip_recursive is not needed
 	case c.addressFromForwardedFor():
 		w.lines("real_ip_header X-Forwarded-For;") // nginx reads repeated headers only with this exact spelling
 	default:
@@ -49,8 +50,8 @@ func (c conf) writeRealIP(w *writer) {
 	w.lines("real_ip_recursive on;")
 }
 
-// headerSenderVariable returns the variable with the address of the party that wrote the HTTP headers. With the PROXY protocol,
-// that is the load balancer's client, because the load balancer only relays bytes.
+// headerSenderVariable returns the variable with the address of the party that wrote the HTTP headers. Normally that is the TCP peer. With
+// the PROXY protocol, the TCP peer is a load balancer that only relays bytes, so it is the load balancer's client.
 func (c conf) headerSenderVariable() literal {
 	if c.proxyProtocol {
 		return "$remote_addr"
@@ -68,8 +69,9 @@ func (c conf) declareTrustedFlag(w *writer, address, variable literal) {
 	}, "geo "+address+" "+variable)
 }
 
-// declareTrustVariables declares $headgate_trusted, which says whether the request's X-Forwarded-* headers are trusted.
-// It also declares the port and scheme that follow from a PROXY protocol header.
+// declareTrustVariables declares $headgate_trusted, which says whether the request's X-Forwarded-* headers are trusted. With the PROXY
+// protocol, it also declares $headgate_own_port and $headgate_own_scheme: the client's port and scheme before any X-Forwarded-* header is
+// applied.
 func (c conf) declareTrustVariables(w *writer) {
 	if c.settings.UseForwardedHeaders {
 		c.declareTrustedFlag(w, c.headerSenderVariable(), "$headgate_trusted")
@@ -80,14 +82,16 @@ func (c conf) declareTrustVariables(w *writer) {
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {
-		// The map's key is the trust flag followed by the header. So "~^1." matches if the sender is trusted and the header is not empty.
+		// The map's key is the trust flag followed by the header. So "~^1." matches if the sender is trusted and the header is not empty. The
+		// sender's address is then appended to the header. Otherwise the header is replaced by the client IP.
 		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` +
 			c.headerSenderVariable() + `"; }`)
 	}
 	if !c.proxyProtocol {
 		return
 	}
-	// $headgate_balancer is 1 if the TCP peer is a trusted load balancer. Only then is the port in its PROXY protocol header used.
+	// $headgate_balancer is 1 if the TCP peer is a trusted load balancer. Only then is the destination port in its PROXY protocol header used.
+	// Otherwise the port is $headgate_listener_port, the listener's published port.
 	c.declareTrustedFlag(w, "$realip_remote_addr", "$headgate_balancer")
 	w.lines(
 		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; `+

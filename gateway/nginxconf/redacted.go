@@ -6,14 +6,15 @@ import (
 	"headgate/gateway/redact"
 )
 
-// quotedValueLine matches lines such as `proxy_set_header X-Key "secret";`. Apart from the log format, only such headers and FastCGI
-// parameters put free text into nginx.conf.
+// quotedValueLine matches lines such as `proxy_set_header X-Key "secret";`. The values of headers and of FastCGI parameters are the only
+// free text in nginx.conf that can be secret.
 var quotedValueLine = regexp.MustCompile(`(?m)^` +
 	`(\s*(\w+) \$?([^\s"$=]+) ")` + // 1: everything before the value, including 2: the directive, and 3: the name without any "$"
 	`((?:[^"\\\n]|\\.)*)` + // 4: the value, which may contain backslash escapes
 	`(".*;)$`) // 5: the closing quote and the rest of the line
 
-// Redacted returns nginx.conf for display: the values of headers and parameters are hidden, unless they are harmless.
+// Redacted returns nginx.conf for display. It passes the name and value of each header and FastCGI parameter to hide, which hides the value
+// unless it is harmless.
 func Redacted(text []byte, hide redact.Hider) []byte {
 	return quotedValueLine.ReplaceAllFunc(text, func(line []byte) []byte {
 		groups := quotedValueLine.FindStringSubmatch(string(line))

@@ -36,8 +36,8 @@ func (c conf) bufferingCall(p profile) literal {
 	return ""
 }
 
-// writeBufferingPhase writes a header_filter_by_lua_block that reserves the disk space. It is for a location whose routes have no
-// filters, such as authentication or CORS.
+// writeBufferingPhase writes a header_filter_by_lua_block that reserves the disk space. It is for a location whose routes have no filters.
+// A location with filters has such a block anyway, and adds bufferingCall to it.
 func (c conf) writeBufferingPhase(w *writer, p profile) {
 	if call := c.bufferingCall(p); call != "" {
 		c.writeHeaderFilter(w, call)

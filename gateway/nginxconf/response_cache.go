@@ -11,18 +11,18 @@ import (
 // filter/cache/zones.lua must use the same number and names. See docs/design/cache.md.
 const (
 	cacheZones        = 64
-	defaultCacheSpace = 4 << 30
+	defaultCacheSpace = 4 << 30 // 4 GiB
 	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
 	zoneNameLengths = 32
-	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, which is one byte of memory per
-	// 64 bytes of disk. For example, a zone of 64 MiB gets 1 MiB for its keys.
+	// diskPerKeyByte is how many bytes of disk space get one byte of shared memory for keys. We reserve one key per 8 KiB of disk space, and a
+	// key takes 128 bytes. For example, a zone of 64 MiB gets 1 MiB for its keys.
 	diskPerKeyByte = (8 << 10) / 128
 	// The shared memory for the keys of one zone stays within these limits.
 	minKeysKiB, maxKeysKiB = 256, 16 << 10
 )
 
-// CacheFolders returns the folders of the response cache in Layout.TempDir. They are not nested, because the daemon's nginx -t
-// creates missing folders, and has no permission to enter a folder that nginx owns.
+// CacheFolders returns the folders of the response cache in Layout.TempDir, one for each zone. They have no common parent folder of their
+// own, because the daemon's nginx -t creates missing folders, and could not enter a parent that nginx's user owns.
 func CacheFolders() []string {
 	names := make([]string, cacheZones)
 	for i := range names {
@@ -31,8 +31,8 @@ func CacheFolders() []string {
 	return names
 }
 
-// usesCache reports whether any route caches responses. A private nginx, which only simulates requests, has no cache.
-// A profile is a set of proxy settings. It becomes one nginx location, which all routes with those settings share.
+// usesCache reports whether any route caches responses. A private nginx, which only simulates requests for `headgate explain`, has no
+// cache.
 func (c conf) usesCache() bool {
 	return !c.private && slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Cache })
 }
@@ -41,9 +41,9 @@ func (c conf) cacheSpace() number {
 	return number(cmp.Or(c.settings.CacheSpaceBytes, defaultCacheSpace))
 }
 
-// writeCacheSettings tells Lua the size of the cache, and the folder whose disk it is on.
+// writeCacheSettings tells Lua the size of the cache, and one of its folders, in which Lua can check the free disk space.
 func (c conf) writeCacheSettings(w *writer) {
-	// Write a configured size even if no route uses the cache, so that a new size counts as a change of global settings.
+	// Write a configured size even if no route uses the cache. A new size then changes the global part of nginx.conf, and causes a reload.
 	if c.usesCache() || c.settings.CacheSpaceBytes > 0 {
 		c.assignValue(w, "cache_space", c.cacheSpace())
 	}

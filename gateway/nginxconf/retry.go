@@ -1,12 +1,14 @@
 package nginxconf
 
-// retrySocket is the name of the Unix socket for a self-test. With it, a worker finds out whether this nginx retries a request
-// after the backend has closed a keepalive connection (spare_try.lua).
+// retrySocket is the name of the Unix socket for a self-test (spare_try.lua). With this test, a worker finds out whether this nginx retries
+// a request after the backend has closed a keepalive connection.
 const retrySocket = "retry.sock"
 
-// writeRetryTestServer writes the server for that test. /ask proxies to /answer, which drops any reused connection.
-// The response header Tries lists the attempts that nginx made. The first request to /ask leaves a keepalive connection in the pool.
-// The next request reuses it, and /answer closes it without a response (444). If Tries then has two entries, nginx has retried.
+// writeRetryTestServer writes the server for that test. The location /ask proxies to the location /answer of the same server:
+//
+//  1. The worker's first request to /ask leaves a keepalive connection to /answer in the pool.
+//  2. Its second request reuses that connection. /answer closes a reused connection without a response (444).
+//  3. The response header Tries lists the attempts that nginx has made. If it has two entries, nginx has retried.
 func (c conf) writeRetryTestServer(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.retrySocket.text}, literal("max_fails=0"))

@@ -16,9 +16,10 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 		c.writeListenDirectives(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
-			// A host with special TLS settings, such as *.example.com, has its own server block. If shop.example.com uses the default
-			// settings, it must be named here, or nginx would pick the block of the wildcard.
-			defaultServer := serverKey{class: c.classOf(l)} // An Ingress class with its own addresses has its own default server.
+			// A virtual host with its own TLS settings, such as *.example.com, has its own server block. If shop.example.com uses the default
+			// settings, it must be named in this block, or nginx would pick the block of the wildcard.
+			// c.hostTLS.hosts lists the hostnames of each block. An Ingress class with its own addresses has its own default block.
+			defaultServer := serverKey{class: c.classOf(l)}
 			writeServerNames(w, c.hostTLS.hosts[defaultServer])
 		}
 		c.writeServerBody(w, l)
@@ -31,23 +32,23 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	if l.Scheme == model.HTTPS {
 		c.writeClientHelloPhase(w)
 		c.writeCertificates(w)
-		c.writeClassSessionCache(w, l)
+		c.writeClassSessionCache(w, l) // a separate TLS session cache if the listener belongs to an Ingress class
 		c.writeHSTSHeader(w)
 		c.offerHTTP3(w, l)
 	}
-	w.lines(cookieHeader)
+	w.lines(cookieHeader) // sends the cookie of a sticky session
 	c.writeRouterPhase(w, l)
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}
 	const noExtraLuaCalls = ""
 	c.writeHeaderFilter(w, noExtraLuaCalls)
-	// The administrator's response headers for all hosts are set from Lua. By default, the Lua module would then turn X_Name into X-Name,
-	// and add a Content-Type to a response that has none.
+	// Lua sets the response headers that the administrator has configured for all hosts. Turn off two side effects that this has by default:
+	// the Lua module would rename X_Name to X-Name, and add a Content-Type to a response that has none.
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
-	w.lines(declinedRetryPage)
+	w.lines(declinedRetryPage) // sends nginx's own 502 to the location @headgate_refused below
 	// Headers such as X-Forwarded-Proto are constants for this listener, unless a trusted proxy in front may report other values.
 	// In that case the server inherits the headers of the http block, which use variables.
 	if !c.trustsProxies() {
@@ -95,7 +96,7 @@ const declinedRetryPage = literal("error_page 502 = @headgate_refused;")
 //  2. The balancer declines. nginx then always generates a 502 (NGX_BUSY in ngx_http_upstream_connect), although 504 would be right.
 //  3. The balancer has therefore appended "t-" to the variable $headgate_peer. This handler sees that, and responds with 504.
 //
-// The other markers are "l-" for a request body that is too large, and the backend's status, such as "503-".
+// The marker "l-" means that the request body is too large. A marker such as "503-" holds the status with which the backend responded.
 func writeDeclinedRetryHandler(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
@@ -122,8 +123,9 @@ func (c conf) writeCertificates(w *writer) {
 }
 
 // routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
-// server_rewrite runs before nginx picks a location, so most requests simply continue in "location /". It is also cheap: a request
-// costs 1.07 times as much as in an nginx without Lua, compared with 1.09 times in rewrite_by_lua or set_by_lua.
+// It uses server_rewrite_by_lua, which runs before nginx picks a location, so most requests simply continue in "location /". That phase is
+// also the cheapest: a request costs 1.07 times as much as in an nginx without Lua, compared with 1.09 times for rewrite_by_lua or
+// set_by_lua.
 func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trustsProxies() {
@@ -164,7 +166,8 @@ func (c conf) writeTCPListen(w *writer, l model.Listener) {
 	w.directive("listen", values...)
 }
 
-// writeHSTSHeader uses add_header, which costs no Lua phase and also covers errors and redirects. The router decides which hosts get it.
+// writeHSTSHeader replaces the backend's Strict-Transport-Security header with headgate's own. It uses add_header, which needs no Lua phase
+// and also covers errors and redirects. The router decides which hosts get the header; see declareHSTSValue.
 func (c conf) writeHSTSHeader(w *writer) {
 	if c.settings.HSTS.Enabled {
 		w.lines("proxy_hide_header Strict-Transport-Security;", "add_header Strict-Transport-Security $headgate_hsts always;")

@@ -5,7 +5,8 @@ package nginxconf
 func (c conf) sharesTickets() bool { return c.inGroup && c.issuesTickets() }
 
 // issuesTickets reports whether nginx's default server issues session tickets. It must not if any virtual host verifies client
-// certificates, because older nginx versions resume those hosts' sessions in the default server.
+// certificates. Older nginx versions resume the sessions of all hosts in the default server, and so would resume that host's sessions with
+// the default server's tickets.
 func (c conf) issuesTickets() bool {
 	// The name of the session cache gets a suffix only if some virtual host verifies client certificates.
 	verifiesClientCertificates := c.hostTLS.sessionCacheSuffix != ""

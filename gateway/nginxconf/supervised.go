@@ -14,7 +14,7 @@ import (
 // The types literal and number mark values that are safe to write into nginx.conf, and join concatenates such values.
 // w.block(body, name, values...) writes "name values { body }".
 
-// Keep both values in step with the Lua module upstream/policy/pools.lua, which relies on them.
+// The Lua module upstream/policy/pools.lua relies on these two values, so a change must be made there too.
 const (
 	// dynamicTLSPools is the number of keepalive pools for connections whose TLS settings come from Lua.
 	dynamicTLSPools = 32
@@ -27,11 +27,12 @@ func (p profile) hasDynamicTLS() bool {
 	return p.Supervised && (p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS)
 }
 
-// writeBackendTLS writes the TLS settings for backend connections; module is "proxy" or "grpc".
+// writeBackendTLS writes the TLS settings for backend connections. module is the prefix of the directives: "proxy" or "grpc".
 func (p profile) writeBackendTLS(w *writer, module literal) {
 	p.resolvedIdentity.writeDirectives(w, module) // the proxy's client certificate, and how it verifies the backend
 	if p.Supervised {
-		// Fail closed: require verification but trust no CA, so that a handshake fails unless ffi/hooks.lua has configured it.
+		// Lua (ffi/hooks.lua) sets the trusted CAs of each connection. If it does not, the connection must fail closed. So require verification
+		// here without trusting any CA, which makes such a handshake fail.
 		w.lines(module + "_ssl_conf_command VerifyMode Peer;")
 	}
 }
@@ -48,15 +49,17 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 			c.writeKeepalive(w, min(c.http.Pool.IdleTimeout, dynamicTLSMaxIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
-	// Lua uses these pools without keepalive for gRPC, and for HTTPS if none of the pools above is available.
+	// These two pools have no keepalive. Lua uses the first for HTTPS if none of the pools above is available, and the second for gRPC.
 	writePoolWithoutKeepalive(w, "headgate_https_unkept", c.unavailableTLSSocket)
 	writePoolWithoutKeepalive(w, "headgate_grpcs_unkept", c.unavailableTLSSocket)
 }
 
-// retryLocation returns the name of the location that retries a request. nginx.conf has extra copies of a location for streaming
-// uploads. These copies share the original's retry location, because a streamed body is never sent again.
+// retryLocation returns the name of the location that retries a request.
+//
+// A profile can have copies for streaming uploads, in which p.uploadCopy adds a suffix to the name of the location. The copies share the
+// retry location of the original profile, because a streamed body is never sent again.
 func (p profile) retryLocation() literal {
-	p.uploadCopy = "" // name the original location; p is a copy, so the caller is not affected
+	p.uploadCopy = "" // p is passed by value, so the caller is not affected
 	return p.location() + "_again"
 }
 
@@ -69,7 +72,8 @@ func writeRetryErrorPages(w *writer, p profile) {
 	writeInterceptErrors(w, p)
 }
 
-// writeRetryLocation writes the retry location of a supervised profile. It does not run the filters again, but keeps their variables.
+// writeRetryLocation writes the retry location of a supervised profile. The location does not run the route's filters again; the nginx
+// variables keep the values that the filters have set.
 func (c conf) writeRetryLocation(w *writer, p profile) {
 	runsLuaFilters := p.Steps
 	if !p.Supervised || !runsLuaFilters { // retries are run by a Lua filter
@@ -81,11 +85,13 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
 		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects. The exception is a
-		// location for Services with concurrency limits: a disconnect must not abort the next attempt there, so only Lua watches the client.
+		// location for Services with concurrency limits. There, a disconnect must not abort an attempt that has reached the backend, so Lua
+		// checks for a disconnect by itself.
 		if !p.forConcurrencyLimits {
 			w.lines("lua_check_client_abort on;")
 		}
-		c.writeResponsePhasesWith(w, c.bufferingCall(p)) // the Lua hooks for the response, with a call that reserves disk space for it
+		// Write the Lua hooks for the response. bufferingCall adds a Lua call that reserves disk space for a buffered response.
+		c.writeResponsePhasesWith(w, c.bufferingCall(p))
 		writeBodyFilter(w, p)
 		writeRetryErrorPages(w, p)
 		c.enableFirewall(w, p) // ModSecurity

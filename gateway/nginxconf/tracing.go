@@ -1,16 +1,16 @@
 package nginxconf
 
-// declareOutboxes declares the shared dicts in which workers queue data for the daemon (outbox.lua). They have room for about
-// 100,000 per-route, per-second counts, and for the records of 16,000 requests.
+// declareOutboxes declares the shared dicts in which workers queue data for the daemon (outbox.lua).
 func (c conf) declareOutboxes(w *writer) {
 	if c.settings.RequestMetrics {
+		// headgate_traffic has room for about 100,000 counts, each for one route and one second.
 		w.lines("lua_shared_dict headgate_traffic 16m;", "lua_shared_dict headgate_failures 4m;")
 	}
 	if c.inGroup { // updates for the other gateway hosts
 		w.lines("lua_shared_dict headgate_group 8m;")
 	}
 	if c.settings.Tracing.Enabled {
-		w.lines("lua_shared_dict headgate_traces 16m;")
+		w.lines("lua_shared_dict headgate_traces 16m;") // room for the records of about 16,000 requests
 	}
 }
 

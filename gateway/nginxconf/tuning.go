@@ -17,7 +17,8 @@ import (
 func (c conf) writeTuning(w *writer, p profile) {
 	t := p.Tuning
 	c.writeHeaderDefaults(w, p)
-	// Text replacement in response bodies uses a fixed number of sub_filter slots, which start empty.
+	// A snippet can replace text in response bodies. The location gets a fixed number of sub_filter directives, whose variables are empty
+	// until Lua fills them.
 	if t.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
 			find := join{literal("$headgate_find_"), i}
@@ -26,12 +27,13 @@ func (c conf) writeTuning(w *writer, p profile) {
 			w.directive("set", replacement, literal(`""`))
 			w.directive("sub_filter", find, replacement)
 		}
+		// ReplaceAll replaces every occurrence instead of only the first. onOff writes a directive with "on" or "off".
 		w.lines("sub_filter_types *;", onOff("sub_filter_once", !t.ReplaceAll), onOff("sub_filter_last_modified", t.KeepLastModified))
 	}
 	writeNumber(w, "client_body_timeout", t.BodySeconds)
 	writeNumber(w, "send_timeout", t.SendSeconds)
 	c.writeLocationCompression(w, p)
-	// SkippedRules lists ranges of ModSecurity rule IDs, such as "1-1 5-9".
+	// SkippedRules lists the ranges of ModSecurity rule IDs that the snippets turn off, such as "1-1 5-9".
 	for ids := range strings.FieldsSeq(t.SkippedRules) {
 		var first, last number
 		_, err := fmt.Sscanf(ids, "%d-%d", &first, &last)
@@ -48,10 +50,12 @@ func (c conf) writeLocationCompression(w *writer, p profile) {
 	writeToggle(w, "gzip_vary", t.GzipVary)
 	writeNumber(w, "gzip_comp_level", t.GzipLevel)
 	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
-	// GzipTypes selects some entries of the fixed list of MIME types in GzipTypeWords. Of returns the selected entries as strings.
+	// t.GzipTypes is a selection from GzipTypeWords, a fixed list of MIME types. Its method Of returns the selected entries.
 	types := t.GzipTypes.Of(model.GzipTypeWords())
+	// nginx always compresses text/html, and warns if the type is also listed. But if it is the only type, it must stay: without a directive,
+	// the location would inherit the global types.
 	if len(types) > 1 {
-		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // always compressed, so nginx would warn
+		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" })
 	}
 	writeWords(w, "gzip_types", types)
 	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))

@@ -13,16 +13,17 @@ const (
 	wideWindowCopy uploadCopy = "_wide"
 )
 
-// uploadWindowKiB fills a link of 80 Mbit/s with a round trip of 100 ms.
+// uploadWindowKiB is the flow control window for an upload. It is large enough to fill a link of 80 Mbit/s with a round trip of 100 ms.
 const uploadWindowKiB = 1024
 
-// defaultCopyName stands for "location /" in the names of its copies.
+// defaultCopyName takes the place of a profile's name in the copies of "location /", as in "@headgate_streamed".
 const defaultCopyName = "headgate"
 
 // uploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideWindowCopy
 // only if it allows very large bodies.
 func (c conf) uploadCopies(p profile) []uploadCopy {
-	// Calls marks a profile for the requests that filters send themselves, which serves no uploads. ModSecurity needs the whole body.
+	// A profile with Calls serves only the requests that filters send themselves, and so no uploads. A profile with a firewall (ModSecurity)
+	// cannot stream, because the firewall needs the whole body.
 	if p.Calls || p.firewall != nil {
 		return nil
 	}
@@ -35,8 +36,8 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	}
 	// BodyClass is the profile's size limit for request bodies.
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
-	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters),
-	// headgate has set the size itself.
+	// The wide copy changes the size of the body buffer, so skip it if the user has chosen that size. In a profile for Gateway API filters
+	// (p.Filters), the size comes from headgate, not from the user.
 	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
 	benefitsFromWideWindow := p.StreamsRequestBody() || allowsLarge
 	if benefitsFromWideWindow && !userSetBuffer {
@@ -45,8 +46,8 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	return copies
 }
 
-// asCopy returns the settings of a copy. A profile's Name is a hash of its settings, so do not call Name on the result.
-// The copy's location is named after the original, whose name is kept in copyOf.
+// asCopy returns the profile for one of p's copies. The copy's location is named after the original profile, whose name is kept in copyOf.
+// Do not use the result's Name, which is a hash of the changed settings.
 func (p profile) asCopy(kind uploadCopy) profile {
 	p.copyOf = p.Name()
 	p.uploadCopy = kind

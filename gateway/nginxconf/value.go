@@ -14,14 +14,14 @@ import (
 // each implementation is a constant, a number, or validated or escaped text.
 type value interface{ appendTo([]byte) []byte }
 
-// literal is a constant of this package. A string variable does not convert to it implicitly, so a parameter of this type only
-// takes constants.
+// literal is a constant of this package. A string constant converts to it implicitly, but a string variable does not. So text from a
+// variable cannot be passed as a literal by accident.
 type literal string
 
 func (l literal) appendTo(b []byte) []byte { return append(b, l...) }
 
-// path is an absolute path, or a Lua search path; parsePath and parseSearchPath make it. It is
-// always written in quotes, which is also how Lua reads it.
+// path is an absolute path or a Lua search path, as validated by parsePath or parseSearchPath. It is always written in double quotes, so it
+// is valid both in nginx.conf and in Lua.
 type path struct{ text string }
 
 func (p path) appendTo(b []byte) []byte {
@@ -37,7 +37,7 @@ const forbiddenPathBytes = "\"'\\;{}$`"
 func checkPathCharacters(s, forbiddenBytes string) error {
 	for i := range len(s) {
 		c := s[i]
-		if c < 0x20 || c == 0x7f {
+		if c < 0x20 || c == 0x7f { // the ASCII control characters
 			return fmt.Errorf("%q holds a control character; write a path of printable characters", s)
 		}
 		if strings.IndexByte(forbiddenBytes, c) >= 0 {
@@ -128,10 +128,12 @@ func (s seconds) appendTo(b []byte) []byte {
 	return strconv.AppendInt(b, int64(time.Duration(s)/time.Second), 10)
 }
 
+// prefix is a network, such as 10.0.0.0/8.
 type prefix netip.Prefix
 
 func (p prefix) appendTo(b []byte) []byte { return netip.Prefix(p).Masked().AppendTo(b) }
 
+// address is an IP address with a port, such as 192.0.2.1:80.
 type address netip.AddrPort
 
 func (a address) appendTo(b []byte) []byte {

@@ -3,7 +3,8 @@ package nginxconf
 // declareVariables declares headgate's nginx variables. nginx evaluates a map only when its variable is read.
 //
 // `map "" $name { default ...; }` declares a variable that Lua sets. We avoid the set directive, which would run again in subrequests and
-// reset the value. Lua can only set a variable that nginx.conf reads, so dummy maps such as $headgate_declared mention them all.
+// reset the value. Lua can only set a variable that nginx.conf reads somewhere. The maps for $headgate_failure and $headgate_declared are
+// dummies that exist only to read such variables.
 //
 // The strings that start with "#" are comments in the generated file. There, "the router" is the Lua code that picks a request's
 // route, and a "peer" is a backend endpoint.
@@ -11,12 +12,12 @@ func (c conf) declareVariables(w *writer) {
 	w.lines(
 		// Lua sets these variables for each request.
 		`# Set by the router for the balancer and the log. The last map only has nginx give an index to what Lua sets or reads.`,
-		`map "" $hg_pool { default 00_http; }`,         // the name of the nginx upstream block; 00_http is the first one
+		`map "" $hg_pool { default 00_http; }`,         // the name of the nginx upstream block; 00_http is the first of the numbered blocks
 		`map "" $headgate_upstream { default ""; }`,    // the ID of the Service port
 		`map "" $headgate_policy { default ""; }`,      // the timeouts and retry limits
 		`map "" $headgate_cookie { default ""; }`,      // the sticky cookie
 		`map "" $headgate_cookie_path { default ""; }`, // the path of that cookie
-		`map "" $headgate_peer { default ""; }`,        // the balancer's state
+		`map "" $headgate_peer { default ""; }`,        // the load balancer's record of the attempts so far
 		`map "" $headgate_peer_host { default ""; }`,   // the backend's Host header
 		`map "" $headgate_rate_after { default 0; }`,   // the bytes that are sent before a bandwidth limit applies
 		`map "" $headgate_log { default 1; }`,          // whether to log the request
@@ -36,7 +37,7 @@ func (c conf) declareVariables(w *writer) {
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
 		`map "" $hg_head { default $headgate_host; }`,
-		// This is the dummy map. Its value is meaningless; it only mentions the variables that Lua sets or reads.
+		// This is the second dummy map. Its key and its value are meaningless, and only mention variables that Lua sets or reads.
 		`map "$hg_pool$headgate_upstream$headgate_policy$hg_head$hg_id$headgate_cookie`+
 			`$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default `+
@@ -44,7 +45,8 @@ func (c conf) declareVariables(w *writer) {
 		``,
 		`# HTTP/2 in the clear is no protocol to upgrade to (RFC 9113 section 3.1): behind such a tunnel, a`,
 		`# client would choose paths and hosts of the peer that no router has seen.`,
-		// The value is empty if Upgrade is missing or lists h2c. Otherwise $headgate_upgrade_of_1 passes it on, but only for HTTP/1.1.
+		// $headgate_upgrade is empty if Upgrade is missing or lists h2c. Otherwise it is $headgate_upgrade_of_1, declared next, which is the
+		// client's header for HTTP/1.1, and empty for other versions.
 		`map $http_upgrade $headgate_upgrade { default $headgate_upgrade_of_1; "" ""; "~*(?:^|[\s,])h2c(?:[\s,/;]|$)" ""; }`,
 		`# HTTP/2 has no Upgrade (RFC 9113 section 8.2.2): after a 101, nginx 1.22 takes the stream for a`,
 		`# connection of its own, and it hangs.`,

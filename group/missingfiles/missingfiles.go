@@ -1,11 +1,11 @@
 // Package missingfiles finds the installed files that a new host lacks: plugins, nginx directives and the country database.
 //
-// When a host joins a group of edge hosts, it asks the others which files they have, and expects the administrator to install the same
-// files. Only names travel between hosts, because code and directives must come from root.
+// When a host joins a group of edge hosts, it asks the other hosts which files they have, and expects the administrator to install the same
+// files. Only the names travel between hosts, because only root may install code and nginx directives.
 //
-// A host with missing files leaves the virtual IPs to the others. So files that appear on other hosts later do not count as missing.
-// Otherwise, when the administrator rolls out a new plugin one host at a time, all remaining hosts would give up their virtual IPs.
-// Package group/drift reports those later differences.
+// A host with missing files leaves the virtual IPs to the other hosts. For that reason, a file that appears on another host later does not
+// count as missing. Otherwise, when the administrator rolls out a new plugin one host at a time, all remaining hosts would give up their
+// virtual IPs. Package group/drift reports those later differences.
 package missingfiles
 
 import (
@@ -64,7 +64,8 @@ type Checker struct {
 // New returns a Checker. The state file is not read until Start.
 func New(c Config) *Checker { return &Checker{cfg: c} }
 
-// Start loads the state file. A new host immediately saves that it still needs the list, because IsNew will be false after a restart.
+// Start loads the state file. On a new host, it immediately records in that file that the list is still needed. Otherwise a restart would
+// lose this fact, because IsNew is then false.
 func (c *Checker) Start(context.Context) error {
 	stored, err := statefile.Load(c.cfg.File, statefile.JSON[expectation])
 	if err != nil {
@@ -73,13 +74,13 @@ func (c *Checker) Start(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected = stored
-	if c.cfg.IsNew && stored.isMet() { // The empty expectation, which a host without a state file has, counts as met.
+	if c.cfg.IsNew && stored.isMet() { // without a state file, stored is empty, which counts as met
 		c.store(expectation{AwaitsList: true})
 	}
 	return nil
 }
 
-// Run polls the other hosts until no file is missing. It returns when ctx ends.
+// Run polls the other hosts until no file is missing. After that, it only waits, and returns when ctx ends.
 func (c *Checker) Run(ctx context.Context) error {
 	started := time.Now()
 	for !c.current().isMet() {
@@ -129,8 +130,8 @@ func (c *Checker) current() expectation {
 	return c.expected
 }
 
-// refresh fetches the file lists of the other hosts and updates the expectation. The first response sets the expected files.
-// From then on, the list only shrinks.
+// refresh fetches the file lists of the other hosts and updates the expectation. The first response sets the expected files. From then on,
+// the expected files only get fewer: when they are installed here, or removed from all other hosts.
 func (c *Checker) refresh(ctx context.Context) {
 	peerFiles, responded, failed := c.fetchPeerFiles(ctx)
 	installed, _ := c.cfg.Installed() // empty while the daemon is starting, so all files stay expected
@@ -141,7 +142,7 @@ func (c *Checker) refresh(ctx context.Context) {
 	switch {
 	case next.AwaitsList && responded > 0:
 		next = expectation{Files: peerFiles}
-	case allResponded: // Stop expecting the files that the administrator has since removed from all other hosts.
+	case allResponded:
 		removedEverywhere := without(next.Files, peerFiles)
 		next.Files = without(next.Files, removedEverywhere)
 	}
@@ -187,8 +188,9 @@ func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
-		// A host of release 0.3 does not support this request. That counts as a response without files. If it counted as a failure, this
-		// host would get its first list only after that host's upgrade, perhaps weeks later and in the middle of a plugin rollout.
+		// A host of release 0.3 does not support this request, which counts as a response without files. Suppose that it counted as a failure
+		// instead. This host would then keep waiting until the other host is upgraded, perhaps weeks later. If a new plugin were being rolled out
+		// at that time, this host would wrongly count the plugin as missing.
 		if result.Err != nil && !result.Unsupported() {
 			failed++
 			continue

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and
-// quotas.
+// member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and quotas.
+//
 // Each member has its own push and pull goroutines, so that a slow host does not delay the others.
 type member struct {
 	name string
@@ -58,8 +58,9 @@ func (m *member) errorText() string {
 	return ""
 }
 
-// push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push retries a Missed notice
-// with backoff, and resumes once the notice is delivered. The notice makes the member pull the current state.
+// push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push sends a message with the flag
+// Missed, which makes the member pull the current state. It retries that notice with backoff, and goes back to the queued messages once the
+// notice is delivered.
 func (r *Replicator) push(ctx context.Context, m *member) {
 	var backoff time.Duration
 	for {
@@ -101,7 +102,7 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			}
 		}
 		next, err := r.pullPage(ctx, m, cursor)
-		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // a pull request has no body
+		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // 0 bytes sent, because the request for a page has no body
 		var wakeEarly chan struct{}                              // while nil, nothing cuts the pause short
 		if err == nil {
 			cursor = next // "" after the last page
@@ -116,8 +117,9 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 	}
 }
 
-// pullPage copies one page of the member's records to the local proxy. It skips the counts that originate from other reachable
-// members, because this host pulls them directly. The counts of departed hosts are therefore fetched from every member.
+// pullPage copies one page of the member's records to the local proxy. The member also holds the quota counts of other hosts, each tagged
+// with that host's origin. The request skips the origins of the other reachable members, because this host pulls their counts directly. The
+// counts of a host that has left the group are never skipped, so every member supplies them.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()

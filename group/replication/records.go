@@ -22,8 +22,8 @@ const (
 	kindBinding                      // the pod to which session affinity binds a client
 	numRecordKinds                   // the number of kinds
 
-	// The header is little-endian: kind (1 byte), key length (1), text length (2), amount (4) and timeLimit (4).
-	// The key and the text follow it. The Lua code calls the two numbers a and b.
+	// headerBytes is the size of a record's header. The header is little-endian: kind (1 byte), key length (1), text length (2), amount (4)
+	// and timeLimit (4). The key and the text follow it. In the Lua code, amount is called a, and timeLimit is called b.
 	headerBytes = 12
 	// maxPending limits the queue of each kind to this many records, or about 4 MiB.
 	maxPending = 20_000
@@ -81,21 +81,22 @@ func parseRecords(data []byte) (records []record) {
 type queuedRecord struct {
 	record
 	queuedAt time.Time
-	// urgency determines the sending order. For a rate, it is proportional to the used fraction of the bucket.
-	// For other kinds, it grows with each merged record, and with each message that had no room for the record.
+	// urgency determines the sending order within a kind, highest first. For a rate, it is proportional to the used fraction of the bucket.
+	// For other kinds, it grows by 1 with each merged record, and with each message that had no room for the record.
 	urgency float64
 }
 
 // sendQueue holds the unsent records, by kind and key.
 type sendQueue [numRecordKinds]map[string]*queuedRecord
 
-// add queues a record, or returns false if the queue is full. If the key is already queued, rates are summed, the higher quota count
-// wins, and other kinds are replaced.
+// add queues a record, or returns false if the queue is full. If a record with the same key is already queued, the two are merged: the
+// usage of a rate is summed, the higher count of a quota wins, and a record of any other kind replaces the queued one.
 func (q *sendQueue) add(r record, now time.Time) bool {
 	if r.kind >= numRecordKinds {
 		return true // ignore an unknown kind, which comes from a newer proxy
 	}
 	queued := q[r.kind][r.key]
+	// The first two cases handle a new key. The last two merge the queued amount into r, which then replaces the queued record.
 	switch {
 	case queued == nil && len(q[r.kind]) >= maxPending:
 		return false
@@ -142,7 +143,7 @@ func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 	for i, kind := range order {
 		freeBytes := maxBytes - len(message)
 		kindsLeft := len(order) - i
-		shareEnd := len(message) + freeBytes/kindsLeft
+		shareEnd := len(message) + freeBytes/kindsLeft // the length of the message at which this kind has used up its share
 		// Equally urgent records are sorted by text, so that the records of one quota file are adjacent.
 		byUrgency := slices.SortedFunc(maps.Values(q[kind]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
@@ -158,7 +159,7 @@ func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 				message = r.appendTo(message)
 				previousText = queued.text
 				delete(q[kind], queued.key)
-			} else if kind != kindRate {
+			} else if kind != kindRate { // the record must wait; the urgency of a rate depends only on its usage
 				queued.urgency++
 			}
 		}

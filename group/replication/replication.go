@@ -1,8 +1,8 @@
 // Package replication copies records from this host's proxy to the proxies of the other hosts in its group. Records carry the usage of
 // rate limits and quotas, TLS session ticket keys, logins, and the pods that clients are bound to. The package runs in the daemon.
 //
-// A message is never resent. A host that has missed a message gets a notice instead. It then pulls all quota counts and ticket keys,
-// which are safe to apply twice.
+// A lost message is never resent. Instead, the sender tells the other host that it has missed records. That host then pulls all quota
+// counts and ticket keys from the sender. It is safe to apply these twice.
 package replication
 
 import (
@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// idleInterval is how often an idle proxy is polled for records. The proxy is polled once per round instead if it recently had
-	// records, or if group-wide limits may be configured.
+	// idleInterval is how often an idle proxy is polled for records. A proxy is idle if it has had no records recently, and no group-wide
+	// limit can be configured. Otherwise it is polled once per round.
 	idleInterval = 2 * time.Second
-	// A round is the time between two messages to the same host. It grows with the size of the group, so that a host sends and receives
-	// at most 33 messages a second.
+	// A round is the time between two messages to the same host. It lasts roundPerHost for each other host, but at least shortestRound. So a
+	// host sends and receives at most 33 messages a second, whatever the size of the group.
 	shortestRound = 200 * time.Millisecond
 	roundPerHost  = 30 * time.Millisecond
 	// activeFor is how long a host counts as active after its last record.
@@ -37,8 +37,10 @@ type Proxy interface {
 	TakeRecords(ctx context.Context) (records []byte, dropped uint64, err error)
 	// PutRecords applies another host's records. hosts is the number of hosts that currently share their counts.
 	PutRecords(ctx context.Context, records []byte, hosts int) error
-	// ListRecords returns one page of quota counts and ticket keys, and in next the cursor of the following page. The cursor of the first
-	// page is "". Each proxy files its quota counts under its own ID, the "origin". skip lists origins whose counts are left out, and the
+	// ListRecords returns one page of quota counts and ticket keys. cursor is "" for the first page, and next is the cursor of the following
+	// page.
+	//
+	// Each quota count is tagged with an "origin", the ID of the proxy that has counted it. Counts whose origin is in skip are left out. The
 	// result origin is the ID of this proxy.
 	ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error)
 }
@@ -66,8 +68,9 @@ type Statistics struct {
 
 // Replicator sends and receives records for the local host. It is safe for concurrent use.
 //
-// Each other host is a member, with one goroutine that sends the messages in its outbox, and one that pulls its records. The
-// Replicator wakes them through three channels of the member. wakeup.Send never blocks, even if the channel is nil.
+// For each other host, it keeps a member struct with two goroutines. One sends the messages in the member's outbox, and the other pulls the
+// member's records. The Replicator wakes these goroutines through the following channels of the member, with wakeup.Send, which never
+// blocks.
 //   - recordsMissed: the member has missed records of this host, and must be told so.
 //   - pullNeeded: this host has missed records of the member, and must fetch them.
 //   - reachable: the member has contacted this host, so a failed send can be retried immediately.
@@ -115,8 +118,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		}
 		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
 			list := parseRecords(records)
-			// After a gap in polling, for example a restart of the daemon, the proxy's queue may hold requests from long ago. Other hosts
-			// must not count those against their current rate limits.
+			// After a gap in polling, for example a restart of the daemon, the proxy's queue may hold rate limit usage (kindRate) from long ago.
+			// Drop it, so that the other hosts do not count old requests against their current rate limits.
 			if time.Since(lastPolledAt) > 2*idleInterval {
 				list = slices.DeleteFunc(list, func(rec record) bool { return rec.kind == kindRate })
 			}
@@ -177,12 +180,14 @@ func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup
 	}
 }
 
-// enqueue queues the records of the local proxy for sending. dropped is the loss that the proxy itself reports.
-// If the proxy has restarted, this host pulls from all members. If quota counts may have been lost, all members are told to pull.
+// enqueue queues the records of the local proxy for sending. dropped is the number of records that the proxy itself has had to drop.
+//
+// A proxy that has restarted has lost its state, so this host then pulls from all members. If quota counts may have been dropped, all
+// members are told to pull from this host.
 func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64) {
 	now := time.Now()
 	proxyStarted := false
-	quotasLost := dropped > 0
+	quotasLost := dropped > 0 // the kinds of the records that the proxy has dropped are unknown
 	for _, rec := range records {
 		if rec.kind == kindProxyStart {
 			proxyStarted = true
@@ -207,7 +212,8 @@ func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64)
 	}
 }
 
-// broadcast queues the message for every member. A member whose outbox is full gets a Missed notice instead.
+// broadcast queues the message for every member. If a member's outbox is full, that member is told instead that it has missed records.
+// dropped is the number of records that did not fit into the message.
 func (r *Replicator) broadcast(message []byte, dropped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -260,8 +266,8 @@ func (r *Replicator) noteMessageFrom(host string, records []byte) (sender *membe
 	defer r.mu.Unlock()
 	sender = r.members[host]
 	if sender == nil {
-		// The host has only just joined. Make the refresh of the members due, which starts a full pull from that host. Until then, use an
-		// empty member, whose nil channels ignore all signals.
+		// The host has only just joined. Make the next call of refreshMembers fetch the member list, which starts a full pull from the new host.
+		// Until then, use an empty member, whose nil channels ignore all signals.
 		r.membersRefreshedAt = time.Time{}
 		sender = new(member)
 	}

@@ -13,7 +13,7 @@ import (
 
 const (
 	maxQueuedLines = 4096
-	// writeTimeout is how long a caller waits for its line to be written. As long as the destination is fast, no line is lost even if the
+	// writeTimeout is how long a caller waits for its line to be written. The wait ensures that a fast destination gets the line even if the
 	// process crashes right after logging.
 	writeTimeout = 5 * time.Millisecond
 	flushTimeout = 2 * time.Second
@@ -130,7 +130,7 @@ func (h handler) Handle(ctx context.Context, record slog.Record) error {
 	return nil
 }
 
-// freeze formats values such as maps at once, because the caller may change them while the record is queued.
+// freeze converts values such as maps to strings immediately, because the caller may change them while the record is queued.
 func freeze(attr slog.Attr) slog.Attr {
 	attr.Value = attr.Value.Resolve()
 	switch attr.Value.Kind() {

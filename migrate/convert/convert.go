@@ -93,7 +93,7 @@ func (r *Report) Page() *report.Page {
 // migration holds the state of one call of Run.
 type migration struct {
 	Options
-	*framework.Result // the converted objects, and the verdict for each route
+	*framework.Result // the converted objects (Manifests), the Findings, and the verdict for each route (Verdicts)
 	in                *framework.Input
 	configFile        settings.File
 	patchedServices   []framework.Map // the input's Services with the planned changes applied
@@ -110,10 +110,10 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	}
 	m.Result = framework.Convert(in, o.Products, m.converterOptions(o))
 	m.reportUnconvertedRoutes()
-	if len(m.Result.Products) == 0 {
+	if len(m.Result.Products) == 0 { // Result.Products lists the products that were found in the input
 		return nil, m.noProductError()
 	}
-	// With --in-place, add the objects that are served unchanged to headgate.yaml. Then complete the report.
+	// With --in-place, headgate "adopts" existing Ingress classes and Gateways, and serves them unchanged. Add them to headgate.yaml.
 	if err := m.writeAdoption(); err != nil {
 		return nil, err
 	}
@@ -174,17 +174,17 @@ func (m *migration) addGeneralFinding(level report.Level, subject, format string
 	}
 }
 
-// reportUnconvertedRoutes reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that
-// Helm charts generate.
+// reportUnconvertedRoutes adds findings about the routes that this migration does not convert: Ingresses of ingress-nginx, Ingresses whose
+// hosts conflict with converted routes, and routes that Helm charts generate.
 func (m *migration) reportUnconvertedRoutes() {
-	isOfIngressNginx := func(o *framework.Object) bool {
+	belongsToIngressNginx := func(o *framework.Object) bool {
 		if o.Kind != "Ingress" {
 			return false
 		}
 		return framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	}
 	// m.OfOtherControllers holds the Ingresses and routes that none of the converted products serves.
-	if slices.ContainsFunc(m.OfOtherControllers, isOfIngressNginx) {
+	if slices.ContainsFunc(m.OfOtherControllers, belongsToIngressNginx) {
 		m.addGeneralFinding(report.Alike,
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
@@ -214,7 +214,7 @@ func (m *migration) reportRoutesInHelmValues() {
 // reportHostConflicts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) reportHostConflicts() {
-	gatewaysHaveOwnAddresses := m.PoolReason != ""
+	gatewaysHaveOwnAddresses := m.PoolReason != "" // PoolReason is set if the Gateways get their addresses from an address pool
 	if gatewaysHaveOwnAddresses {
 		return
 	}
@@ -226,7 +226,7 @@ func (m *migration) reportHostConflicts() {
 	}
 	for _, o := range m.OfOtherControllers {
 		for _, rule := range o.Get("spec.rules").Items() {
-			host, _ := rule.Get("host").Peek().(string)
+			host, _ := rule.Get("host").Peek().(string) // Peek returns the field's value, without marking the field as converted
 			if convertedHosts[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
 					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
@@ -263,13 +263,15 @@ func (m *migration) summarize() {
 			r.Routes = append(r.Routes, *v)
 			continue
 		}
-		// The object does not count as a route, such as a Deployment that configures a redirect. Its findings become general findings.
+		// The source is not a route, but for example a Deployment that configures a redirect. So it is left out of the list of routes, and its
+		// findings become general findings.
 		for _, f := range v.Findings {
 			subject := strings.TrimSuffix(source.String()+", "+f.Subject, ", ") // f.Subject may be empty.
 			m.addGeneralFinding(f.Level, subject, "%s", f.Message)
 		}
 	}
-	// Apply --accept before counting. At the end, add a note for each accepted ID that matches no finding.
+	// --accept takes the IDs of findings. Apply it to the routes before they are counted, and below to the general findings. Unmatched then
+	// returns a note for each accepted ID that matches no finding.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
 	r.AlikePercent = 100 * r.Summary.Alike / max(1, r.Summary.Total())
@@ -296,7 +298,7 @@ func (m *migration) renderOutput() (*Report, error) {
 	if err := json.Unmarshal([]byte(sanitizedJSON), out); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
-	config, err := m.configFile.Text("'headgate migrate' for " + strings.Join(out.Products, ", "))
+	config, err := m.configFile.Text("'headgate migrate' for " + strings.Join(out.Products, ", ")) // the argument goes into the file's header
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,8 @@ func (m *migration) writeAdoption() error {
 		return nil
 	}
 	m.reportUnusedAddresses()
-	// The calls on m.configFile each set a key of headgate.yaml. Their second argument becomes a comment above the key.
+	// SetIfValid and WriteList each write one key of headgate.yaml. Their second argument becomes a comment above the key. WriteList takes the
+	// value from the matching field of m.configFile.
 	m.configFile.SetIfValid("followOldGateway",
 		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
@@ -54,7 +55,8 @@ func (m *migration) writeAdoption() error {
 	return nil
 }
 
-// sharePublishedAddresses makes a Gateway's address non-exclusive if Ingresses are published on the same address.
+// sharePublishedAddresses lets an adopted Gateway share its address with Ingresses and other Gateways, if that address is in
+// publish.addresses, where the Ingresses are served.
 func (m *migration) sharePublishedAddresses() {
 	for i, g := range m.Adoption.Gateways {
 		if slices.ContainsFunc(g.Addresses, m.configFile.Publishes) {
@@ -66,6 +68,7 @@ func (m *migration) sharePublishedAddresses() {
 	}
 }
 
+// reportUnusedAddresses reports each --class-address and --gateway-address option that belongs to no adopted class or Gateway.
 func (m *migration) reportUnusedAddresses() {
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.ClassAddresses)) {
 		hasName := func(c config.IngressClass) bool { return c.Name == name || slices.Contains(c.Aliases, name) }
@@ -84,6 +87,7 @@ func (m *migration) reportUnusedAddresses() {
 }
 
 // validateAdopted lints the unchanged objects with the new configuration, and reports those that the daemon would reject or block.
+// dependencies holds the other objects that they need, such as Services.
 func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.File) {
 	if !m.hasAdoption() {
 		return
@@ -112,7 +116,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
 		} else if policy := policiesByFile[f.File]; policy != nil {
-			m.addFinding(policy, f)
+			m.addFinding(policy, f) // adds the finding to the routes that use the policy
 		}
 	}
 }
@@ -120,7 +124,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 // lintConfigForAdopted returns a copy of the new configuration without shadow mode, which would reduce all problems to warnings.
 func (m *migration) lintConfigForAdopted() config.Config {
 	c := m.configFile.Config
-	c.FollowOldGateway = false // This check needs the converted routes, which validateAdopted does not lint.
+	c.FollowOldGateway = false // Detecting drift needs the converted routes, which validateAdopted does not lint.
 	c.IngressClasses = slices.Clone(c.IngressClasses)
 	for i := range c.IngressClasses {
 		c.IngressClasses[i].Shadow = false
@@ -136,12 +140,14 @@ func (m *migration) lintConfigForAdopted() config.Config {
 func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	verdict := m.Verdicts[o]
 	hasClosedVerdict := verdict != nil && verdict.Verdict == report.Closed
-	// The converter makes a rule fail closed by referencing a policy that deliberately does not exist.
+	// The converter makes a rule fail closed by referencing ClosedPolicy, a policy that deliberately does not exist. The linter reports that
+	// policy in f.Missing.
 	referencesBlockingPolicy := f.Missing.Key.Name == framework.ClosedPolicy
 	if hasClosedVerdict || referencesBlockingPolicy {
 		return // The converter has made the object fail closed, and has already reported why.
 	}
 	reason := problem.Reason(f.Reason)
+	// MappingNotConfirmed means that the fingerprint of a replaced policy or filter is missing or outdated.
 	hasUnenforceableAccessControl := reason == problem.ForeignAccessControl || reason == problem.MappingNotConfirmed
 	requestsWouldFail := f.Severity == lint.Error || reason == problem.PolicyNotShared
 	if !hasUnenforceableAccessControl && !requestsWouldFail {
@@ -207,7 +213,7 @@ func (m *migration) copiesRoutes() bool {
 	return slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Gateway" })
 }
 
-// usesGatewayAPI is false if headgate serves only Ingresses in place.
+// usesGatewayAPI reports whether the result needs Gateway API. It does, unless headgate only serves Ingresses in place.
 func (m *migration) usesGatewayAPI() bool {
 	return !m.hasAdoption() || len(m.Adoption.Gateways) > 0 || m.copiesRoutes()
 }

@@ -13,18 +13,18 @@ import (
 	"headgate/migrate/report"
 )
 
-// addStep appends an instruction and its shell commands to the plan that `headgate migrate` prints. Many commands are formatted by
-// report.Kubectl, whose first argument is the namespace, or "" for none.
+// addStep appends an instruction and its shell commands to the plan that `headgate migrate` prints.
 func (m *migration) addStep(text string, commands ...string) {
 	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: commands})
 }
 
 // writePlan adds the instructions to the report: the steps that the user follows to move traffic to headgate, and the steps to roll back.
 func (m *migration) writePlan() {
-	// PoolReason is the reason why the Gateways need an address pool, or "". The level Alike makes the finding a mere note.
+	// PoolReason says why the Gateways need an address pool, and is "" if they need none. A finding of the level Alike is only a note.
 	if m.PoolReason != "" {
 		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.PoolReason)
 	}
+	// report.Kubectl formats a kubectl command. Its first argument is the namespace, or "" for none.
 	m.addStep(m.gatewayCRDsInstruction()+
 		"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
 		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml",
@@ -39,7 +39,7 @@ func (m *migration) writePlan() {
 	// the public route for /, then /admin would be public.
 	dryRun := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml")
 	apply := dryRun + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
-	if m.hasAdoption() { // --in-place: the existing objects are served unchanged
+	if m.hasAdoption() { // with --in-place, headgate "adopts" existing Ingress classes or Gateways, and serves their objects unchanged
 		m.planInPlace(apply)
 	} else {
 		m.planWithConvertedRoutes(apply)
@@ -60,12 +60,14 @@ func (m *migration) gatewayCRDsInstruction() string {
 
 // planWithConvertedRoutes lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
 func (m *migration) planWithConvertedRoutes(apply string) {
-	// The user runs the command twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
-	// In both cases, planDetaching may add a step that stops headgate from watching the old gateway's objects before they are deleted.
+	// The user runs `headgate migrate` twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
+	//
+	// headgate may be configured to watch the old gateway's objects, and to fail closed if they change (followOldGateway). In that case,
+	// planDetaching adds a step to turn this off before the user deletes those objects.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself."
-		if m.HasAddresses {
+		if m.HasAddresses { // an original Gateway asks for a specific IP address
 			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
 		}
 		m.planDetaching()
@@ -101,7 +103,8 @@ func (m *migration) experimentalFields() (used []string) {
 	return used
 }
 
-// planSecrets adds the step that creates the new Secrets.
+// planSecrets adds the step that creates the new Secrets. Each Secret comes from secrets.yaml, or from a command that copies the values out
+// of existing Secrets. If neither is possible, the user gets a finding.
 func (m *migration) planSecrets() {
 	var lines []string
 	needsSecretsFile := false
@@ -133,16 +136,17 @@ func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
 		var parts []string
-		// Each value is one line of the entry: a confidential text (Hidden), a reference to an existing Secret, or a public text.
-		for _, v := range s.Keys[key] {
+		// The content of a key is a list of lines. Each line is a confidential text (Hidden), a reference to a key of an existing Secret, or a
+		// public text.
+		for _, line := range s.Keys[key] {
 			switch {
-			case v.Hidden != "":
+			case line.Hidden != "":
 				return ""
-			case v.Secret != "":
-				field := "jsonpath={.data." + strings.ReplaceAll(v.Key, ".", `\.`) + "}"
-				parts = append(parts, report.Kubectl(cmp.Or(v.Namespace, s.Namespace), "get", "secret", v.Secret, "-o", field)+" | base64 -d")
+			case line.Secret != "":
+				field := "jsonpath={.data." + strings.ReplaceAll(line.Key, ".", `\.`) + "}"
+				parts = append(parts, report.Kubectl(cmp.Or(line.Namespace, s.Namespace), "get", "secret", line.Secret, "-o", field)+" | base64 -d")
 			default:
-				parts = append(parts, "printf %s "+shell.Quote(v.Text))
+				parts = append(parts, "printf %s "+shell.Quote(line.Text))
 			}
 		}
 		command += " " + shell.Quote("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
@@ -178,15 +182,17 @@ func (m *migration) planServices() {
 	}
 }
 
-// patchServices applies the planned changes in m.Services. There are two cases:
-//   - A Service that the migration has generated is changed in the output, and needs no command in the plan.
-//   - For a Service of the input, the function returns a changed copy, so that the output can be validated against it.
-func (m *migration) patchServices() (all []framework.Map) {
+// patchServices applies the planned changes in m.Services, and returns changed copies of the input's Services. There are two cases:
+//   - A Service that the migration has generated is changed in m.Manifests. It needs no command in the plan, so it is removed from
+//
+// m.Services.
+//   - A Service of the input is copied, and the copy is changed. The converted routes are later validated against these copies.
+func (m *migration) patchServices() (patchedCopies []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
-		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
+		isThisService := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
 		generatedIndex := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool {
-			return o.Kind == "Service" && same(o.Namespace, o.Name)
+			return o.Kind == "Service" && isThisService(o.Namespace, o.Name)
 		})
 		if generatedIndex >= 0 {
 			maps.Copy(m.Manifests[generatedIndex].Annotations, change.Annotations)
@@ -195,12 +201,12 @@ func (m *migration) patchServices() (all []framework.Map) {
 			continue
 		}
 		for _, o := range m.in.Objects("Service") {
-			if same(o.Namespace, o.Name) {
-				all = append(all, ApplyServiceChange(o.Copy(), change))
+			if isThisService(o.Namespace, o.Name) {
+				patchedCopies = append(patchedCopies, ApplyServiceChange(o.Copy(), change))
 			}
 		}
 	}
-	return all
+	return patchedCopies
 }
 
 // ApplyServiceChange adds the planned annotations and protocols to a Service manifest. It modifies and returns the manifest.

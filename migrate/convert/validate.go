@@ -46,10 +46,12 @@ func (m *migration) validateOutput(ctx context.Context) {
 			files = append(files, lint.File{Name: name, Content: []byte(content)})
 		}
 		lintConfig := m.configFile.Config
-		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
-		lintConfig.FollowOldGateway = false // Neither are the old gateway's objects.
-		if gateway.WhyOwnAddress != "" {    // the Gateway needs an address from a pool
-			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
+		// The files include neither the adopted Gateways nor the old gateway's objects, so remove the settings that refer to them.
+		lintConfig.Gateways = nil
+		lintConfig.FollowOldGateway = false
+		if gateway.WhyOwnAddress != "" { // the Gateway needs an address from a pool
+			// Use a large dummy pool. For a Gateway that is referenced but not in the files, lint assumes that it exists, and gives it an address
+			// too.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
 		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
@@ -94,7 +96,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.servedObjects() {
 		collectPossibleNames(o.Copy(), words)
-		collectSecretRefs(o.Copy(), "", o.Namespace, secrets)
+		collectSecretRefs(o.Copy(), "", o.Namespace, secrets) // "": the whole manifest is not the value of any field
 	}
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.CompactJSON(manifest))})
@@ -115,8 +117,10 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 		}
 	}
 
-	// Policies of other products, ReferenceGrants and BackendTLSPolicies apply without being referenced, so they are always included. So
-	// are the filters of other products if objects are served in place. Other objects are only included if the output names them.
+	// Add the input objects of all other kinds:
+	//   - Policies of other products, ReferenceGrants and BackendTLSPolicies are always added, because they apply without being referenced.
+	//   - The filters of other products, such as Traefik Middlewares, are added if some objects are served in place.
+	//   - Services, ConfigMaps, Namespaces and EdgePolicies are added only if the output names them.
 	for _, k := range framework.Kinds(m.Options.Products) {
 		_, isForeignPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, isForeignFilter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
@@ -178,10 +182,10 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 // linted.Missing is the referenced object that lint did not find, if that is the cause.
 func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level, isReported bool) {
 	reason := problem.Reason(linted.Reason)
-	lacksOtherThanPolicy := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
+	lacksNonPolicyObject := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
 	switch {
 	case linted.Missing.Kind == "Gateway", linted.Missing.Kind == "ListenerSet":
-		return level, false // That parent is linted in its own run.
+		return level, false // The route has another parent too, which is linted in its own run.
 	case linted.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 		return report.NotServed, true
 	case linted.Missing.Key.Name == framework.ClosedPolicy:
@@ -189,12 +193,12 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return level, false // Only the running daemon can tell whether this is a real problem.
-	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksOtherThanPolicy:
-		return report.Alike, m.checkReallyMissing(linted.Missing)
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksNonPolicyObject:
+		return report.Alike, m.checkReallyMissing(linted.Missing) // only a note, and only if the cluster lacks the object too
 	case reason == problem.DoubtfulInput && linted.Field == "":
-		return report.Alike, true // The object has an old API version, which the input's cluster evidently serves.
+		return report.Alike, true // A warning without a field means that the object has an old API version, which the cluster evidently serves.
 	case reason == "NotAllowedByListeners":
-		return report.Alike, true // This is not an error, so lint merely lacks the namespace's labels.
+		return report.Alike, true // As an error, this is handled above. Here it only means that lint does not know the namespace's labels.
 	default:
 		return report.Different, true
 	}
@@ -212,7 +216,8 @@ func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	return !isCreatedByPlan
 }
 
-// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o.
+// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o. These are normally o.Routes, the
+// routes that rely on o. If o is itself a converted route, it is o.From, the route that o was made from.
 func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
 	// A Gateway's finding affects all its routes only if it is an error outside the listeners.
 	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
@@ -236,7 +241,7 @@ func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 		Level: level, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
 		Message: problem.Text(linted.Field, linted.Message),
 	}
-	// If the finding rejects a listener, it affects the routes of that listener.
+	// If o is a Gateway or ListenerSet and the finding rejects one of its listeners, the finding affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
 		if finding.Level == report.NotServed && strings.HasPrefix(linted.Field, l.Path()) {
 			m.reportRejectedListener(o, l, finding)

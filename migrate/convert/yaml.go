@@ -76,8 +76,8 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 		n.Value = sanitize(report.CompactJSON(value))
 		return n
 	}
+	// n is a list or a mapping. Write it on one line (flow style) if it is short, and has only scalars without braces or line breaks.
 	const maxFlowLength = 80
-	// Use one line (flow style) if the value is short, and has only scalars without braces or line breaks.
 	needsOwnLine := func(inner *yaml.Node) bool {
 		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
 	}
@@ -87,7 +87,8 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	return n
 }
 
-// mapStrings applies a function to every string value in decoded JSON, in place.
+// mapStrings replaces every string value in decoded JSON by the result of change. It modifies maps and lists in place, and returns the
+// value.
 func mapStrings(value any, change func(string) string) any {
 	switch value := value.(type) {
 	case framework.Map:

@@ -54,7 +54,7 @@ func filesOf(builds []*build) map[string]bool {
 	return files
 }
 
-// withoutFiles returns a copy that lacks the objects of some files.
+// withoutFiles returns a copy of the build that lacks the objects from the given files.
 func (b *build) withoutFiles(files map[string]bool) *build {
 	rest := *b
 	rest.objects = slices.DeleteFunc(slices.Clone(b.objects), func(o object) bool { return files[o.file] })
@@ -64,8 +64,8 @@ func (b *build) withoutFiles(files map[string]bool) *build {
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
-	// The folder is not in the input. Usually that deserves only a note. But if the deployment has patches, they might apply to files that
-	// are in the input, so warn that the result may be different from the cluster.
+	// If the folder is not in the input, there is nothing to build. Usually that deserves only a note (Alike). But the deployment's patches
+	// might apply to files that are in the input. In that case, warn that the result may be Different from the cluster.
 	if d.Folder == "" {
 		level := report.Alike
 		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 {
@@ -75,15 +75,16 @@ func (f *Files) buildDeployment(d deployment) *build {
 			"it deploys the folder %s, which is not in the input; add that folder if it has routes or policies", d.Path)
 		return b
 	}
-	// The stager copies the files into memory, and runs Kustomize there. It embeds b, so its methods set b.objects and b.failure.
-	// While copying, it lists the folders in s.folders, and the unpatched objects in s.inputs.
+	// The stager copies the files into an in-memory file system, and runs Kustomize there. While copying, it lists the folders in s.folders,
+	// and the unpatched objects in s.inputs. It embeds b, so s.objects and s.failure are the same fields as b.objects and b.failure.
 	s := &stager{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
-	if d.Failure != "" { // the deployment's own definition is already unusable
+	if d.Failure != "" { // the Flux Kustomization or Argo CD Application itself could not be read
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
 	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
-	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.kustomizationPath is the folder itself.
+	// Argo CD does not run Kustomize on a plain folder, which has no kustomization and no subfolder with one. If a folder has no
+	// kustomization, copyFolder sets kustomizationPath to the folder itself.
 	lacksKustomization := top.kustomizationPath == top.sourceDir
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
@@ -127,6 +128,7 @@ func (s *stager) runKustomize(top *stagedFolder) (err error) {
 		if err := json.Unmarshal(text, &manifest); err != nil {
 			return err
 		}
+		// Leave out a generated ConfigMap or Secret whose data could not be read.
 		if o := s.sourceOf(manifest, top); o.lacksData {
 			withoutData = append(withoutData, o)
 		} else {
@@ -174,18 +176,20 @@ func (s *stager) reportUnknownHashes(withoutData []object) {
 }
 
 var (
-	// failedFolder matches the in-memory folders in a Kustomize error, such as "path '/k2': " for stager.folders[2].
-	// The last match is the innermost folder.
+	// failedFolder matches the name of an in-memory folder in a Kustomize error. The stager names these folders by their index, so "path
+	// '/k2': " means stager.folders[2]. The last match in an error is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the part of a Kustomize error that quotes file contents. Its first alternative is an exception: it consumes
-	// text such as `unknown field "patchs"`, which withoutContent keeps, so that those quotes do not trigger the second alternative.
+	// quotedContent matches the part of a Kustomize error that quotes file contents, which withoutContent removes. The first alternative is an
+	// exception. It matches text such as `unknown field "patchs"`, which withoutContent keeps. Without this alternative, the quotes around the
+	// field's name would match the second alternative.
 	quotedContent = regexp.MustCompile(`(?s)` +
 		`unknown field \\*"\w+\\*"|` + // the quotes may be escaped
 		"[\n`{\"].*|" + // everything from the first line break, backtick, brace or quote
 		`\s\[.*`) // everything from the first list
 )
 
-// failWith records an error of Kustomize for the kustomization that has caused it.
+// failWith records an error of Kustomize for the kustomization that has caused it. That is the innermost folder that the error names, or
+// else the given folder.
 func (s *stager) failWith(folder *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
@@ -200,7 +204,7 @@ func (s *stager) failWith(folder *stagedFolder, err error) {
 	s.fail(folder.kustomizationPath, "%s", withoutContent(text))
 }
 
-// withoutContent shortens an error of Kustomize. Some of them quote a whole patch or object, which may be a Secret.
+// withoutContent removes quoted file contents from an error of Kustomize. Some errors quote a whole patch or object, which may be a Secret.
 func withoutContent(text string) string {
 	text = quotedContent.ReplaceAllStringFunc(text, func(found string) string {
 		if strings.HasPrefix(found, "unknown field") {
@@ -217,6 +221,7 @@ func (f *Files) finishObject(b *build, o object, findings *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "") // only for reading labels and annotations, so it needs no origin or namespace
 	const substituteKey = fluxGroup + "/substitute"
+	// Flux skips the substitution for an object that has this label or annotation with the value "disabled".
 	optsOut := meta.Labels[substituteKey] == "disabled" || meta.Annotation(substituteKey).Peek() == "disabled"
 	if b.By == byFlux && !optsOut {
 		text = f.substitute(text, b.Variables)
@@ -226,7 +231,8 @@ func (f *Files) finishObject(b *build, o object, findings *notes) []Document {
 	if err != nil || fault != nil || len(objects) != 1 {
 		if f.input.Reads(o.kind) { // other kinds do not matter to the migration
 			findings.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
-			findings.recordUnreadablePolicy(o.kind, o.origin, string(text)) // routes that the text mentions fail closed
+			// If the object is a policy, the routes that its text mentions fail closed.
+			findings.recordUnreadablePolicy(o.kind, o.origin, string(text))
 		}
 		return nil
 	}

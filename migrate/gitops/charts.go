@@ -14,7 +14,8 @@ import (
 )
 
 // replaceHelmCharts replaces the helmCharts of a kustomization by Flux HelmReleases with the same values. The migration never runs Helm,
-// but it can still read a product's settings from the values. The stage is the in-memory copy of the input on which Kustomize runs.
+// but it can still read a gateway product's settings from the values. The stager s builds the in-memory copy of the input on which
+// Kustomize runs, and folder is the copy of k's folder.
 func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
@@ -22,7 +23,7 @@ func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization)
 		r.valuesFiles = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
 		r.valuesFiles = slices.DeleteFunc(r.valuesFiles, func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
-			content, _ := s.readFile(resolvePath(folder.sourceDir, name)) // the HelmRelease keeps the name of an unreadable file
+			content, _ := s.readFile(resolvePath(folder.sourceDir, name)) // nil for an unreadable file, which then stays in valuesFrom
 			return content
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
@@ -44,6 +45,8 @@ type release struct {
 // manifest returns the release as a Flux HelmRelease, with the values of its files inlined. An unreadable file stays in valuesFrom.
 func (r release) manifest(read func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
+	// ToMap converts the typed values, such as []string, to the generic JSON types that inlineValues expects. inlineValues then merges the
+	// content of each file in valuesFrom into values.
 	spec := framework.ToMap(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.valuesFiles, "values": r.values})
 	inlineValues(spec, "valuesFrom", "values", func(ref any) []byte {
 		file, _ := ref.(string)
@@ -56,10 +59,11 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
-// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass them to Helm by hand, or
-// they belong to a wrapper chart. They matter because they may configure access control for all routes.
-// For each product (a gateway such as Traefik or Kong), it finds the files by their names, and adds one HelmRelease with their values
-// to the input. A product is skipped if the input already has a workload or a release of it.
+// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass such files to Helm by
+// hand, or the files belong to a wrapper chart. They matter because they may configure access control for all routes.
+//
+// For each product (a gateway such as Traefik or Kong), the function finds the files by their names, and adds one HelmRelease with their
+// values to the input. It skips a product if the input is a whole cluster, or already has a workload or a release of the product.
 func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
@@ -100,8 +104,8 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			if err := yaml.Unmarshal(text, &values); err != nil {
 				return text
 			}
-			// A wrapper chart nests the values under the name of the product's chart. Return only that part, as JSON.
-			// An empty file (values is nil) is re-encoded in the same way.
+			// A wrapper chart nests the values under the name of the product's chart. Return only that part, as JSON. An empty file, for which
+			// values is nil, takes this path too, so that it does not count as unreadable.
 			if values[chartName] != nil || values == nil {
 				return []byte(report.CompactJSON(framework.ToMap(values[chartName])))
 			}

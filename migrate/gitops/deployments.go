@@ -33,7 +33,7 @@ const (
 // deployment describes one folder that Flux, Argo CD or the user deploys. Its fields are exported because its JSON form is a cache key.
 type deployment struct {
 	By deployer
-	// Origin is the file and line of the Flux Kustomization or Argo CD Application, and Path the folder as it is written there.
+	// Origin is the file and line of the Flux Kustomization or Argo CD Application. Path is the folder as that object spells it.
 	Origin, Path string
 	// Folder is the absolute path, or "" if the input lacks the folder.
 	Folder string
@@ -42,7 +42,7 @@ type deployment struct {
 	// Namespace is given to objects that have none.
 	Namespace string
 	Variables map[string]string // the values for Flux's substitution of ${NAME}
-	// Settings are the names of ConfigMaps with more variables.
+	// Settings are the names of the ConfigMaps from which Flux takes more variables (postBuild.substituteFrom).
 	Settings []string
 	// Failure explains why the Flux or Argo CD object could not be read completely, so that patches may be missing. It is usually "".
 	Failure string
@@ -81,7 +81,7 @@ type fluxSpec struct {
 	}
 }
 
-// fluxDeployment returns the one deployment that a Flux Kustomization describes.
+// fluxDeployment returns the deployment that a Flux Kustomization describes. The result is a list of one, to match argoDeployments.
 func (f *Files) fluxDeployment(d Document) []deployment {
 	var o struct{ Spec fluxSpec }
 	err := json.Unmarshal(d.JSON, &o)
@@ -93,7 +93,8 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 			Images: spec.Images, Patches: spec.Patches, CommonAnnotations: spec.CommonMetadata.Annotations,
 		},
 	}
-	// The path "." could be the root of any repository. Assume that it is this one only for the source that `flux bootstrap` creates.
+	// The Kustomization may deploy from another Git repository. A path such as ./apps/prod is simply looked up in the input, but "." exists in
+	// every repository. So take "." as this repository only if the source is flux-system, which `flux bootstrap` creates.
 	isRepositoryRoot := path.Clean("./"+spec.Path) == "."
 	if !isRepositoryRoot || spec.SourceRef.Name == "flux-system" {
 		out.Folder = f.folderOf(d.file, spec.Path)
@@ -107,8 +108,9 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// A patch in this object may use a variable, such as ${DOMAIN}, whose value comes from this object's own postBuild. That value was
-	// unknown when the file was read, so the variable was replaced by a placeholder. Restore it, so that it is substituted after the build.
+	// A patch in this object may use a variable, such as ${DOMAIN}, whose value comes from this object's own postBuild. That value was unknown
+	// when the file was read, so the variable was replaced by a placeholder. Turn each placeholder back into its variable, which gets its
+	// value after the build.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
@@ -162,7 +164,7 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 		if len(k.CommonLabels) > 0 {
 			out.Additions.Labels = []types.Label{{Pairs: k.CommonLabels, IncludeSelectors: true}}
 		}
-		if path.Clean("./"+source.Path) != "." { // the top folder is usually that of another repository
+		if path.Clean("./"+source.Path) != "." { // the path "." usually means the root of another repository, which is not in the input
 			out.Folder = f.folderOf(d.file, source.Path)
 		}
 		all = append(all, out)
@@ -172,8 +174,8 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 
 // buildAll builds the folders that Flux and Argo CD deploy, and then each kustomization that nothing references.
 //
-// A build may create or patch the objects that ask for other builds. For example, a Flux Kustomization often adds postBuild to its
-// children. So buildAll repeats until the list of deployments no longer changes.
+// The result of a build can contain new or patched Flux Kustomizations and Argo CD Applications, which need builds of their own. For
+// example, a Flux Kustomization often adds postBuild to its children. So buildAll repeats until the list of deployments no longer changes.
 func (f *Files) buildAll() []*build {
 	const maxRounds = 20
 	candidateFolders := f.kustomizationFolders()
@@ -206,8 +208,9 @@ func (f *Files) buildAll() []*build {
 	return builds
 }
 
-// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys.
-// Their objects are left out. For example, an unused overlay may share a base with a deployed one, whose version of the base counts.
+// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys, and the
+// objects of these files are left out of the result. For example, if the deployed overlay "prod" and the unused overlay "test" share a
+// base, then the objects of the base come only from the build of "prod".
 func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool, buildOne func(deployment) *build) (builds []*build) {
 	reachedFiles := maps.Clone(managedFiles)
 	for _, folder := range folders {
@@ -228,8 +231,8 @@ func (f *Files) kustomizationFolders() []string {
 	seen := map[string]bool{}
 	for _, file := range f.addedFiles { // the files that the user has added
 		folder := path.Dir(file)
-		// Kustomize also accepts the file name "Kustomization". Having no extension, such a file is not in addedFiles. So look for it in
-		// the folder of every other file.
+		// Kustomize also accepts the file name "Kustomization", which is never in addedFiles because it has no extension. So if this file is not
+		// a kustomization, look for a file of that name in the same folder.
 		if !isKustomization(file) {
 			file = path.Join(folder, "Kustomization")
 		}
@@ -247,7 +250,8 @@ func (f *Files) kustomizationFolders() []string {
 		}
 		expanded := f.substitute(content, nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values here
 		if yaml.Unmarshal(expanded, &k) != nil {
-			// The build will report the invalid file. Guess its bases, so that they are not taken for top folders and built without it.
+			// The build will report the invalid file. Guess which folders the file references. Otherwise those folders would count as unreferenced,
+			// and would be built on their own, without this overlay.
 			k.Bases = f.guessBases(folder, content)
 		}
 		for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
@@ -257,8 +261,8 @@ func (f *Files) kustomizationFolders() []string {
 			folders = append(folders, folder)
 		}
 	}
-	tops := slices.DeleteFunc(slices.Clone(folders), func(folder string) bool { return referenced[folder] })
-	return append(tops, folders...) // The duplicates do no harm, because a folder that a build has reached is skipped.
+	unreferenced := slices.DeleteFunc(slices.Clone(folders), func(folder string) bool { return referenced[folder] })
+	return append(unreferenced, folders...) // The duplicates do no harm, because a folder that a build has reached is skipped.
 }
 
 // deploymentDocuments returns the documents that may describe a deployment or hold its variables. They come from the results of the
@@ -269,13 +273,13 @@ func (f *Files) deploymentDocuments(builds []*build) []Document {
 	for _, b := range builds {
 		for _, o := range b.objects {
 			if slices.Contains(kinds, o.kind) {
-				// finishObject applies Flux's variables and the default namespace. Its findings go into notes that are discarded,
-				// because Read collects them after the last round.
+				// finishObject applies Flux's variables and the default namespace, and adds its findings to the last argument. Discard them here,
+				// because Files.Read collects the findings when buildAll has finished.
 				documents = append(documents, f.finishObject(b, o, &notes{})...)
 			}
 		}
 	}
-	// Add the files that no build uses. A text search avoids parsing those that cannot matter.
+	// Add the objects of the files that no build uses. A text search avoids parsing the files that cannot contain any of the three kinds.
 	deployed := filesOf(builds)
 	for _, file := range f.addedFiles {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
@@ -284,14 +288,14 @@ func (f *Files) deploymentDocuments(builds []*build) []Document {
 		}
 		mayHoldVariables := f.usesFlux && mentions("ConfigMap")
 		if mentions(fluxGroup) || mentions("argoproj.io") || mayHoldVariables {
-			documents = append(documents, f.looseDocuments(file, &notes{})...)
+			documents = append(documents, f.looseDocuments(file, &notes{})...) // the objects as written, without Kustomize
 		}
 	}
 	return documents
 }
 
-// findDeployments reads the Flux Kustomizations and Argo CD Applications in the result of some builds, and in all other files.
-// It also updates the variables that those take from ConfigMaps.
+// findDeployments returns the deployments of the Flux Kustomizations and Argo CD Applications that appear in the results of the builds, or
+// in files that no build uses. It also updates f.configMapVariables.
 func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	documents := f.deploymentDocuments(builds)
 	// Convert the documents to deployments, without duplicates and in a stable order.
@@ -345,7 +349,7 @@ func (f *Files) readVariables(documents []Document, deployments []deployment) {
 	known := map[string]string{}
 	conflicting := map[string]bool{}
 	for _, d := range documents {
-		referenced := func(by deployment) bool { return slices.Contains(by.Settings, d.Key.Name) }
+		referenced := func(candidate deployment) bool { return slices.Contains(candidate.Settings, d.Key.Name) }
 		if d.Kind != "ConfigMap" || !slices.ContainsFunc(deployments, referenced) {
 			continue
 		}

@@ -46,7 +46,7 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 // recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
 // text mentions will fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
-	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic.
+	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic, and so cannot restrict access.
 	const unknownAPIVersion = ""
 	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadablePolicies: map[string]string{origin: text}})
@@ -97,7 +97,8 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, collector 
 		// Pad the document with newlines, so that errors have the file's line numbers.
 		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
 		parsed, fault := manifests.Split(name, padded)
-		// "{{" may also occur in a valid manifest, such as in an alerting rule. So it takes a syntax error or another sign too.
+		// "{{" may also occur in a valid manifest, such as in an alerting rule. So a document counts as a template only if it also has a syntax
+		// error, or another sign of a template.
 		isHelmTemplate := bytes.Contains(text, []byte("{{")) && (fault != nil || suggestsHelmTemplate(parsed, name, fileRole))
 		switch {
 		case isHelmTemplate:
@@ -129,6 +130,8 @@ func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role
 	if slices.ContainsFunc(parsed, lacksRealName) {
 		return true
 	}
+	// A file that a kustomization lists is meant to be a manifest. Any other file is a template if it has no object, or if it is in the folder
+	// "templates", as in a Helm chart.
 	if fileRole != foundInFolder {
 		return false
 	}
@@ -199,7 +202,7 @@ func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
-		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind)
+		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind) // if both differ, it is probably an unrelated kind
 		if typos < fewestTypos && !otherProtocol && groupOrKindIsRight {
 			closest = k
 			fewestTypos = typos

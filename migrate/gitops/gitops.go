@@ -31,7 +31,8 @@ type Files struct {
 	Repository Repository
 	// SkippedFolders were not added, although they may hold overlays. The report names them.
 	SkippedFolders []string
-	// KeepVariables leaves a ${NAME} without a value alone, unless the input uses Flux. It may be a variable of a shell or of nginx.
+	// KeepVariables leaves a ${NAME} without a value unchanged, because it may be a variable of a shell or of nginx. The option has no effect
+	// if the input uses Flux.
 	KeepVariables bool
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
@@ -50,10 +51,10 @@ type Files struct {
 	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value gets a placeholder, so that its object
 	// can still be parsed and converted. The output then has the variable again.
 	configMapVariables map[string]string // the values from the ConfigMaps that Flux references
-	placeholders       map[string]string
-	nextPlaceholder    int             // the number of the next placeholder
-	variablesInOutput  map[string]bool // the variables whose placeholders occur in routes or policies
-	usesFlux           bool            // whether any file mentions a Flux Kustomization
+	placeholders       map[string]string // by the variable's name
+	nextPlaceholder    int               // the number of the next placeholder
+	variablesInOutput  map[string]bool   // the variables whose placeholders occur in routes or policies
+	usesFlux           bool              // whether any file mentions a Flux Kustomization
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -115,14 +116,14 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.readLooseFile(file, fileNotes)
 		}
 	}
-	// Drop the objects with a misspelt kind, and pass all findings on to the input.
+	// Drop the objects with a misspelt kind, and add all collected findings to the migration report.
 	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, fileNotes) })
 	for _, finding := range fileNotes.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
-	// Two overlays of one base can give the same object. If one of them does not build, its patch might have restricted access, so the
-	// object must fail closed. The input keeps the first of two equal objects, so add the unreliable objects first.
+	// Two overlays of the same base can produce the same object. If one overlay does not build, its patch might have restricted access, so the
+	// object must fail closed. The input keeps the first of two objects with the same name, so add the unreliable objects first.
 	for _, d := range f.documents {
 		if d.UnreliableReason != "" {
 			f.addObject(d)
@@ -147,7 +148,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), wasAdded)
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, fileNotes)...)
-	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
+	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) { // mention the file only if it has routes or policies
 		fileNotes.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
 	}
 }
@@ -155,7 +156,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
 func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
-	// The file may not be a manifest at all. parseFile records errors as findings.
+	// The role foundInFolder tells parseFile that the file may not be a manifest at all. parseFile records errors in fileNotes.
 	objects, _ := f.parseFile(file, content, foundInFolder, fileNotes)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
@@ -178,15 +179,17 @@ func (f *Files) addObject(d Document) {
 		markValuesAsIncomplete(manifest, d.UnreliableReason)
 	}
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
-	o.Namespace = d.Key.Namespace
+	o.Namespace = d.Key.Namespace // for NewObject, the namespace is only a default, but here it must override the manifest's own
 	if d.UnreliableReason != "" {
 		if f.affectsRouting(o.Kind) || o.Kind == "Service" {
-			o.Get("metadata.name").FailClosed("%s", d.UnreliableReason) // the routes that depend on the object fail closed
+			// FailClosed adds a finding for a field, here the object's name, and makes the routes that depend on the object fail closed.
+			o.Get("metadata.name").FailClosed("%s", d.UnreliableReason)
 		} else {
 			o.UnreliableReason = d.UnreliableReason // only reported if a converter reads the object
 		}
 	}
-	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
+	// Record the variables that will appear in the output. An object with FromAnnotation is skipped, because it is itself the output of an
+	// earlier migration.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
 		f.recordUsedPlaceholders(string(d.JSON))
 	}
@@ -195,8 +198,8 @@ func (f *Files) addObject(d Document) {
 }
 
 // markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the old gateway, and its unknown values may restrict
-// access to all routes. The migration already makes those routes fail closed if it cannot resolve an entry of valuesFrom. So this
-// function adds such an entry, whose text is the reason.
+// access to all routes, so those routes must fail closed. The migration does exactly that if it cannot resolve an entry of valuesFrom. So
+// this function adds an entry that cannot be resolved, and uses the reason as its text.
 func markValuesAsIncomplete(release framework.Map, reason string) {
 	if spec, found := release["spec"].(framework.Map); found {
 		sources, _ := spec["valuesFrom"].([]any)

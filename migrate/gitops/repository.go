@@ -109,8 +109,9 @@ func (f *Files) kustomizationIn(folder string) string {
 	return ""
 }
 
-// folderOf finds the folder that a Flux Kustomization or an Argo CD Application in file deploys, or returns "". wanted is relative to
-// the root of the repository. Without a Git repository, every folder above file is tried as the root.
+// folderOf finds the folder that a Flux Kustomization or an Argo CD Application deploys, or returns "". file defines that object, and
+// wanted is the object's path, which is relative to the root of the repository. If the root is unknown or lacks the folder, every folder
+// above file is tried as the root.
 func (f *Files) folderOf(file, wanted string) string {
 	wanted = path.Clean("./" + wanted)
 	if f.Repository != nil {
@@ -118,7 +119,7 @@ func (f *Files) folderOf(file, wanted string) string {
 			return path.Join(root, wanted)
 		}
 	}
-	if wanted == "." {
+	if wanted == "." { // every folder above file would match, so the root cannot be guessed
 		return ""
 	}
 	// The user may have copied only a part of the repository, so leading elements of the path may be missing. For clusters/prod/apps,

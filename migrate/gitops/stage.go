@@ -58,7 +58,8 @@ type stager struct {
 
 // stagedFolder is the copy of one folder.
 type stagedFolder struct {
-	// sourceDir and file are the absolute paths of the original and its kustomization. Without a kustomization, both are the folder.
+	// sourceDir is the absolute path of the original folder, and kustomizationPath that of its kustomization. If the folder has no
+	// kustomization, kustomizationPath equals sourceDir.
 	sourceDir, kustomizationPath string
 	// name is the name of the copy, such as k3.
 	name string
@@ -75,7 +76,8 @@ func (s *stager) fail(file, format string, args ...any) {
 	}
 }
 
-// readFile reads a file, and records that the build uses it. It substitutes variables, except for Flux, which does that after the build.
+// readFile reads a file, and records that the build uses it. It also substitutes variables, unless Flux deploys the folder. Flux
+// substitutes them after the build.
 func (s *stager) readFile(file string) ([]byte, bool) {
 	content, found := s.load(file)
 	if !found {
@@ -88,7 +90,7 @@ func (s *stager) readFile(file string) ([]byte, bool) {
 	return content, true
 }
 
-// write adds a file to the copy of a folder, and returns its name.
+// write adds a file to the copy of a folder, and returns the file's generated name, such as f7.
 func (s *stager) write(staged *stagedFolder, content []byte) string {
 	s.fileCount++
 	name := "f" + strconv.Itoa(s.fileCount)
@@ -129,7 +131,7 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	staged := &stagedFolder{sourceDir: folder, kustomizationPath: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
-	// Stop at a cycle, or if the build has grown too large.
+	// Stop if this folder is one of its own ancestors, or if the build has too many folders.
 	for above := parent; above != nil; above = above.parent {
 		if above.sourceDir == folder || len(s.folders) > maxFolders {
 			s.fail(parent.kustomizationPath, "it includes itself, or more than %d folders", maxFolders)
@@ -145,6 +147,7 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 		staged.namespace = parent.namespace
 	}
 
+	// Each of these calls copies the files that some fields of k reference, and rewrites those fields to name the copies.
 	s.copyResources(staged, k, fileRole)
 	s.replaceHelmCharts(staged, k)
 	s.copyGenerators(staged, k)
@@ -168,8 +171,11 @@ func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
 	}
 }
 
-// readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
-// files. The role says whether the user has listed the resources, in which case they must be valid manifests.
+// readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes up a kustomization that lists the
+// folder's files.
+//
+// The returned role is listedAsResource if the user has listed the resources, which must then be valid manifests. It is foundInFolder for a
+// made-up list, whose files may contain anything.
 func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
 	hasKustomization := staged.kustomizationPath != staged.sourceDir
 	if !hasKustomization {
@@ -189,7 +195,7 @@ func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, 
 			return &types.Kustomization{Resources: slices.Compact(resources)}, foundInFolder
 		}
 	}
-	k.FixKustomization()
+	k.FixKustomization() // converts deprecated fields, such as "bases", to their current form
 	return k, listedAsResource
 }
 
@@ -276,7 +282,7 @@ func (s *stager) copyManifests(staged *stagedFolder, file string, content []byte
 // stageObject records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
 func (s *stager) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
-	// ToMap copies the manifest, so the recorded one stays without the annotation
+	// ToMap copies the manifest, so the recorded object does not get the annotation that is added below.
 	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
 	if metadata, found := manifest["metadata"].(framework.Map); found {
 		if metadata["annotations"] == nil {

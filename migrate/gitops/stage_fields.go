@@ -15,12 +15,13 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// Kustomize runs on an in-memory copy of the user's files, so that it can neither download anything nor read other files. The
-// functions here copy the files that each field of a kustomization references, and rewrite the references.
-// For example, "path: ../auth.yaml" becomes "path: f7". s.write stores a copy and returns such a name.
+// Kustomize runs on an in-memory copy of the user's files, so that it can neither download anything nor read other files. The stager s
+// builds that copy, and `staged` is the folder that it is copying.
 //
-// The stager s builds that copy, and `staged` is the folder that it is copying. s.notes.add reports a problem to the user, and s.fail
-// records that the whole build cannot succeed.
+// The functions here copy the files that each field of a kustomization references, and rewrite the references. For example, "path:
+// ../auth.yaml" becomes "path: f7", where f7 is the name under which s.write has stored the copy.
+//
+// s.notes.add reports a problem to the user, and s.fail records that the whole build cannot succeed.
 
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
 func (s *stager) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
@@ -35,6 +36,7 @@ func (s *stager) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 // copyGenerator copies the files of one generator. If one is missing or encrypted, the generated object is removed after the build.
 func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.GeneratorArgs) {
 	generated := object{kind: kind, file: staged.kustomizationPath, origin: s.displayName(staged.kustomizationPath), generator: g.Name}
+	// copyData copies one file of the generator, and returns the name of the copy. It sets generated.lacksData if the file is unusable.
 	copyData := func(name string) string {
 		content, found := s.readFile(resolvePath(staged.sourceDir, name))
 		if !found {
@@ -51,10 +53,10 @@ func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.Gener
 		key, name := keyAndFile(source)
 		g.FileSources[i] = key + "=" + copyData(name)
 	}
-	for i, name := range g.EnvSources { // This list includes the older field env.
+	for i, name := range g.EnvSources { // Kustomize has already added the deprecated field "env" to this list.
 		g.EnvSources[i] = copyData(name)
 	}
-	// Annotate the generated object with its index among the inputs, so that it can be recognized after the build.
+	// Add the generated object to s.inputs, and have Kustomize annotate it with its index there, so that it can be recognized after the build.
 	g.Options = cmp.Or(g.Options, &types.GeneratorOptions{})
 	if g.Options.Annotations == nil {
 		g.Options.Annotations = map[string]string{}
@@ -79,7 +81,8 @@ func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 			text = s.readRequiredFile(staged, p.Path)
 			p.Path = s.write(staged, text)
 		}
-		// A patch with a target selector may match nothing. Without one, Kustomize insists that the patched object exists.
+		// A patch with a target selector may match nothing, so it is always kept. A patch without one makes Kustomize fail if the patched object
+		// does not exist, so it may have to be dropped.
 		if p.Target != nil || !s.patchesMissingObject(staged, text) {
 			patches = append(patches, p)
 		}
@@ -118,9 +121,9 @@ func isInline(entry string) bool {
 	return strings.Contains(entry, "\n") || strings.HasPrefix(strings.TrimSpace(entry), "{")
 }
 
-// patchesMissingObject reports whether a patch must be dropped. For example, a kustomization has an Ingress, a Helm chart, and a patch
-// for the chart's Deployment. The migration does not render charts, so Kustomize would fail because the patch has no target, and the
-// Ingress would fail closed for no reason.
+// patchesMissingObject reports whether a patch is for an object that the build lacks, and so must be dropped. For example, a kustomization
+// has an Ingress, a Helm chart, and a patch for the chart's Deployment. The migration does not render charts, so the Deployment is missing.
+// If the patch were kept, Kustomize would fail, and the Ingress would fail closed for no reason.
 func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
@@ -162,7 +165,8 @@ func (s *stager) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	k.Validators = nil // Validators cannot change an object, so skip them.
 }
 
-// copyPluginEntry copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
+// copyPluginEntry copies one entry of generators or transformers, which holds plugin configurations either inline or in a file. It returns
+// the name of the copy. If the entry has a plugin that cannot be run, it returns that plugin's kind instead.
 func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refusedKind string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer
@@ -191,7 +195,8 @@ func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refu
 	return s.write(staged, text), ""
 }
 
-// copyPluginFiles rewrites every field in which a built-in plugin takes a path. Kustomize ignores the case of these names.
+// copyPluginFiles copies the files that the configuration of a built-in plugin references, and rewrites the fields that name them. It
+// ignores the case of the field names, as Kustomize does.
 func (s *stager) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
 		keyIs := func(name string) bool { return strings.EqualFold(key, name) }

@@ -17,10 +17,9 @@ import (
 // cannot resolve stay in place. Call it after all objects are in the input, including those from a cluster.
 //
 // A release is a HelmRelease of Flux, whose valuesFrom names ConfigMaps, or an Application of Argo CD, whose valueFiles names files.
-// f.sources says from which file or Kustomize build each object comes.
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
-		spec, _ := o.Key("spec").Peek().(framework.Map) // the object's own map, so changing it changes the object
+		spec, _ := o.Key("spec").Peek().(framework.Map) // Peek returns the object's own map, so changing spec changes the object
 		inlineValues(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
 	}
 	for _, o := range in.Objects("Application") {
@@ -29,13 +28,15 @@ func (f *Files) InlineValues(in *framework.Input) {
 		for _, source := range sources {
 			fields, _ := source.(framework.Map)
 			helm, _ := fields["helm"].(framework.Map)
+			// f.sources maps each object to the document from which it was read, so f.sources[o].file is the Application's own file.
 			inlineValues(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
 		}
 	}
 }
 
 // inlineValues resolves the references in spec[refsKey], and merges their values into spec[valuesKey] as Helm does: later references
-// override earlier ones, and the inline values override them all. Unresolved references stay in the list.
+// override earlier ones, and the inline values override them all. find returns the YAML text of a reference, or nil if it cannot resolve
+// the reference. Unresolved references stay in the list.
 func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref any) []byte) {
 	refs, _ := spec[refsKey].([]any)
 	if len(refs) == 0 {
@@ -61,7 +62,7 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 			missing = append(missing, ref)
 		}
 	}
-	inlineText := report.CompactJSON(spec[valuesKey]) // as JSON
+	inlineText := report.CompactJSON(spec[valuesKey]) // the inline values as JSON text, which is "null" if there are none
 	// Argo CD also accepts the inline values as a YAML string.
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
@@ -75,9 +76,11 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 	}
 }
 
-// valueFile reads a values file that Argo CD references as $SOURCE/PATH. PATH is relative to the repository's root, so each parent
-// folder of file is tried. For example, "$values/web.yaml" in repo/apps/app.yaml tries repo/apps/web.yaml, repo/web.yaml, and so on.
-// Other references point into the chart, and return nil.
+// valueFile reads a values file that the Argo CD Application in file references as $SOURCE/PATH. It returns nil for other references, which
+// point into the chart.
+//
+// PATH is relative to the repository's root, which is unknown here, so each folder above file is tried. For example, "$values/web.yaml" in
+// repo/apps/app.yaml tries repo/apps/web.yaml, repo/web.yaml, and so on.
 func (f *Files) valueFile(file string, ref any) []byte {
 	text, _ := ref.(string)
 	if !strings.HasPrefix(text, "$") {
@@ -105,7 +108,7 @@ func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object
 	key := cmp.Or(ref.ValuesKey, "values.yaml")
 	if source, isFile := f.sources[release]; isFile { // the release comes from a file, not from a cluster
 		for _, d := range f.documents {
-			sameScope := d.scope == source.scope && d.Key.Namespace == release.Namespace
+			sameScope := d.scope == source.scope && d.Key.Namespace == release.Namespace // scope is the folder that was built or read
 			// d.generator is the name of a generated ConfigMap before Kustomize has appended a hash.
 			sameName := d.Key.Name == ref.Name || d.generator == ref.Name
 			if d.Kind != "ConfigMap" || !sameScope || !sameName {

@@ -30,7 +30,7 @@ var (
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
 func (f *Files) placeholderFor(name string) string {
-	if name[0] <= '9' { // A name that starts with a digit is a regex group.
+	if name[0] <= '9' { // The name starts with a digit, as in ${1}. Letters and "_" come after '9' in ASCII.
 		return ""
 	}
 	// Without Flux, the variable may belong to a shell or to nginx. In that case, only upper-case names get a placeholder,
@@ -42,7 +42,8 @@ func (f *Files) placeholderFor(name string) string {
 	for f.placeholders[name] == "" {
 		text := formatPlaceholder(name, f.nextPlaceholder)
 		f.nextPlaceholder++
-		// An address or a port may really occur in a file, and then the next number is tried. The names "xvar…" need no such check.
+		// The placeholder must not occur in any file, or that text would be turned into the variable too. If it does, try the next number. Only
+		// addresses and ports need the check, because nobody writes a name such as xvar0001x.
 		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }
 		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.addedFiles, containsText) {
 			f.placeholders[name] = text
@@ -88,6 +89,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
 		}
+		// The variable has no known value.
 		switch text := f.placeholderFor(name); {
 		case text == "": // not a variable
 			return whole

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Host is the name of a host, unique in its cluster.
+// Host is the name of an edge host, which is unique in its group.
 type Host string
 
 // Priorities have the range of VRRP (RFC 5798 section 5.2.4), without its special values 0 (the router is leaving) and 255 (the router
@@ -55,7 +55,8 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 		return ranked[0].Host
 	}
 	owner := ranked[ownerRank]
-	// The best of the candidates that rank above the owner takes over, provided that it may preempt, or that the owner is draining.
+	// Go through the candidates that rank above the owner, best first. A candidate takes over if the owner is draining and the candidate is
+	// not, or if the candidate may preempt.
 	for _, c := range ranked[:ownerRank] {
 		mustHandOver := owner.Draining && !c.Draining
 		mayPreempt := c.Settled && !p.NoPreempt
@@ -72,7 +73,7 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 func Rank(vip string, candidates []Candidate) []Candidate {
 	ready := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return !c.Ready })
 	slices.SortFunc(ready, func(a, b Candidate) int { return compare(vip, a, b) })
-	// a host that is listed twice counts once
+	// A host that is listed twice counts once.
 	return slices.CompactFunc(ready, func(a, b Candidate) bool { return a.Host == b.Host })
 }
 
@@ -92,10 +93,10 @@ func compare(vip string, a, b Candidate) int {
 		return -1
 	}
 	if a.Level != b.Level {
-		return a.Level - b.Level
+		return a.Level - b.Level // the lower level wins
 	}
 	if priorityA, priorityB := effectivePriority(a), effectivePriority(b); priorityA != priorityB {
-		return priorityB - priorityA
+		return priorityB - priorityA // the higher priority wins
 	}
 	if hashA, hashB := rendezvousHash(a.Host, vip), rendezvousHash(b.Host, vip); hashA != hashB {
 		if hashA > hashB {
@@ -118,7 +119,7 @@ func effectivePriority(c Candidate) int {
 func rendezvousHash(host Host, vip string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(host)) // documented never to fail
-	_, _ = h.Write([]byte{0})
+	_, _ = h.Write([]byte{0})    // a separator, so that "ab" + "c" differs from "a" + "bc"
 	_, _ = h.Write([]byte(vip))
 	x := h.Sum64()
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

@@ -45,9 +45,9 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		// This comes first, so that it sees only the response headers that the backend has sent.
 		responserewrite.Kind(),
 
-		// Checks of the connection.
+		// The check of the client certificate, and the trace context.
 		clientcertificate.Kind(),
-		newtrace.Kind(),
+		newtrace.Kind(), // removes the client's trace context
 
 		// Responses that need no backend.
 		cors.Kind(),
@@ -70,7 +70,8 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		authenticate.Kind(),
 		allow.Kind(),
 
-		// Limits from policies. Limits by identity run here, and limits by client IP in an earlier hook.
+		// Limits from policies. Limits by identity run at this position. The filter's limits by client IP use an earlier hook, and so run before
+		// authentication.
 		limits.Kind(),
 
 		// Passes identity claims to the backend.
@@ -83,7 +84,7 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 
 		// The choice of a backend, and copies of the request.
 		canary.Kind(),
-		inspection.Kind(),
+		inspection.Kind(), // the web application firewall
 		mirror.Kind(),
 
 		// The cache, which must know the backend.
@@ -98,12 +99,13 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 
 		// Changes to requests and responses.
 		errorpages.Kind(),
-		errorpages.PagesKind(),
+		errorpages.PagesKind(), // the EdgePolicy block "pages"
 		rewrite.Kind(),
 		headers.RequestKind(),
 		headers.ResponseKind(),
 
-		// This comes last, because it builds on the connection pool and the cookies that other filters have set.
+		// TLS, timeouts and retries towards the backend. This filter comes last, because it builds on the connection pool and the cookies that
+		// other filters have set.
 		delivery.Kind(),
 	}
 })
@@ -116,8 +118,8 @@ func Annotations() []annotations.Annotation {
 	list := annotations.RoutingAnnotations() // the annotations that belong to no filter, such as backend-protocol
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
-			// If an annotation that restricts access is invalid, its paths must fail closed (RestrictsAccess). A DefaultIfInvalid
-			// one uses its default instead.
+			// RestrictsAccess makes the paths fail closed if the annotation's value is invalid. That applies to all annotations of a filter that
+			// restricts access, except those that fall back to their default (DefaultIfInvalid).
 			a.RestrictsAccess = kind.Access == filter.Restricts && !a.DefaultIfInvalid
 			list = append(list, a)
 		}
@@ -131,7 +133,7 @@ func NewReader(prefix string) *annotations.Reader {
 	return annotations.NewReader(prefix, Annotations())
 }
 
-// ReadsKey reports whether some filter may need an entry of a Secret.
+// ReadsKey reports whether some filter may need an entry of a Secret. The daemon discards the entries that no filter needs.
 func ReadsKey(key string, value []byte) bool {
 	// Search backwards for speed: a Secret may have 10,000 entries, and the plugins filter, which is late in the list,
 	// has the cheapest test and accepts most entries.

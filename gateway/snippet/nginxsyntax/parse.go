@@ -20,14 +20,14 @@ type Directive struct {
 	Lua string
 }
 
-// Parse reads a list of directives. The error names the line and quotes no argument, which may be a secret.
+// Parse reads a list of directives. An error names the line, but never quotes an argument, because that may be a secret.
 func Parse(text string) ([]Directive, error) {
 	s := &scanner{text: text, line: 1}
 	const topLevel, noOpeningBrace = 0, 0
 	return s.block(topLevel, noOpeningBrace)
 }
 
-// Walk visits each directive, a block before its content.
+// Walk calls visit for each directive, including nested ones. It visits a directive before the directives in its block.
 func Walk(list []Directive, visit func(Directive)) {
 	for _, d := range list {
 		visit(d)
@@ -41,6 +41,7 @@ type scanner struct {
 	line int
 }
 
+// take consumes and returns the next n bytes.
 func (s *scanner) take(n int) string {
 	taken := s.text[:n]
 	s.text = s.text[n:]
@@ -48,7 +49,7 @@ func (s *scanner) take(n int) string {
 	return taken
 }
 
-// skipPast consumes everything up to and including end, or the rest.
+// skipPast consumes the text up to and including the first occurrence of end. If there is none, it consumes all the text.
 func (s *scanner) skipPast(end string) {
 	_, rest, _ := strings.Cut(s.text, end)
 	s.take(len(s.text) - len(rest))
@@ -146,7 +147,8 @@ func (s *scanner) word() (string, error) {
 	return unescape(s.take(min(n, len(s.text)))), nil
 }
 
-// quoteLength is the length of the quoted text at the beginning, with its quotes, or 0 if it does not end.
+// quoteLength returns the length of the quoted string with which text begins, including both quotes. It returns 0 if the closing quote is
+// missing.
 func quoteLength(text string) int {
 	for n := 1; n < len(text); n++ {
 		switch text[n] {
@@ -165,6 +167,7 @@ func (s *scanner) quoted() (string, error) {
 		return "", fmt.Errorf("line %d: the quote is never closed; add %s", s.line, s.text[:1])
 	}
 	word := s.take(n)
+	// A delimiter must follow the closing quote. nginx also allows ")", for conditions such as: if ($a = "b").
 	if s.text != "" && !strings.Contains(spaces+";{)", s.text[:1]) {
 		return "", fmt.Errorf(`line %d: text follows a closing quote; add a space or ";"`, s.line)
 	}
@@ -199,8 +202,8 @@ func unescape(word string) string {
 
 // lua reads the code of a *_by_lua_block up to its closing brace. Braces inside Lua strings and comments do not count.
 func (s *scanner) lua() (string, error) {
-	start := *s
-	depth := 1
+	start := *s // a copy of the scanner at the beginning of the code
+	depth := 1  // the block's opening brace has already been consumed
 	for s.text != "" {
 		withoutDashes, isComment := strings.CutPrefix(s.text, "--")
 		closingBracket := longBracketEnd(withoutDashes)
@@ -231,7 +234,8 @@ func (s *scanner) lua() (string, error) {
 	return "", unclosed(start.line)
 }
 
-// longBracketEnd returns "]==]" for a text that begins with "[==[", and "" for one without such a bracket.
+// longBracketEnd returns the closing bracket for a text that begins with one of Lua's long brackets, such as "]==]" for "[==[". For any
+// other text, it returns "".
 func longBracketEnd(text string) string {
 	afterBracket, opens := strings.CutPrefix(text, "[")
 	if !opens {

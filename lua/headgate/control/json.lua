@@ -13,7 +13,8 @@ function _M.list(values, encode)
     return "[" .. concat(list, ",") .. "]"
 end
 
---- Add a member to a non-empty JSON object. For example, with('{"a":1}', "b", "[]") returns '{"a":1,"b":[]}'.
+--- Add a member to a non-empty JSON object. `object` and `value` are JSON text. For example, with('{"a":1}', "b", "[]") returns
+-- '{"a":1,"b":[]}'.
 function _M.with(object, name, value)
     return object:sub(1, -2) .. ',"' .. name .. '":' .. value .. "}"
 end

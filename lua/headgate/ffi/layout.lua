@@ -1,8 +1,9 @@
 --- Checks, once when a worker starts, that the C declarations in structures.lua match ("fit") the memory layout of the running nginx.
 --
--- Some features read nginx's internal structures through the FFI, but the layout of these depends on nginx's version and build options.
--- So a check lets nginx store known values, such as the port 333, and tests whether they appear in the declared fields. If a check
--- fails, only the features that need it are lost (see GROUPS at the end). As in nginx's source, `r` is a request and `c` a connection.
+-- Some features read nginx's internal structures through the FFI, but the layout of these structures depends on nginx's version and build
+-- options. So each check lets nginx store known values, such as the port 333, and tests whether they appear in the declared fields. The
+-- structures are checked in groups (see GROUPS at the end). If a check fails, only the features that need its group are lost. As in nginx's
+-- source, `r` is a request and `c` is a connection.
 --
 -- The checks inspect the fake request that the Lua module creates for the init_worker phase, and objects that they let nginx create.
 -- They change nothing that is in use. To avoid a crash, a check follows a pointer only after it has verified the neighbouring fields.
@@ -17,6 +18,7 @@ local C, band, cast = ffi.C, bit.band, ffi.cast
 
 local _M = {}
 
+-- Declare the structures, and the nginx functions that the checks call. pcall ignores the error if they are already declared.
 pcall(ffi.cdef, structures .. [[
 const char *ngx_proxy_protocol_read(void *connection, const char *from, const char *to);
 headgate_pool *headgate_create_pool(size_t size, void *log) __asm__("ngx_create_pool");
@@ -41,8 +43,10 @@ local INVALID_INDEX = 0xd0d0d0d0 -- NGX_INVALID_INDEX, which is the initial inde
 local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
 local TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC = 20, 21
 
+-- A sample PROXY protocol header. Its addresses differ in length, and its ports differ too, so that no two fields can be confused.
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
--- r.cache begins with fields that depend on the build. The fields of CACHE_ENTRY follow after at most this many words.
+-- The structure at r.cache begins with fields that depend on the build. The fields that we declare as CACHE_ENTRY follow after at most this
+-- many words.
 local MAX_ENTRY_OFFSET = 48
 local MD5_OF_EMPTY_STRING = "\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"
 -- nginx's cycle, which holds its global state, embeds a log structure. In some builds that log is five words longer than we
@@ -64,12 +68,12 @@ _M.table_shape = ffi.new("headgate_table_shape")
 local tail_offset, entry_offset = false, false
 local fits = _M.fits
 
---- @return the headgate_cache_entry fields of a request's entry in the response cache; false if it has no entry
+--- Return a request's entry in the response cache, as a headgate_cache_entry. Return false if the request has no entry.
 function _M.cache_entry(r)
     return entry_offset and r.cache ~= nil and cast(CACHE_ENTRY, r.cache + entry_offset)
 end
 
---- @return the tail of a connection; false unless fits.connection is true
+--- Return the tail of a connection, with its request count and flags. Return false unless fits.connection is true.
 function _M.connection_tail(connection)
     return tail_offset and cast(CONNECTION_TAIL, cast(WORDS, connection) + tail_offset)
 end
@@ -99,8 +103,8 @@ local function check_connection(r)
     if c == nil or c.data ~= r or c.fd ~= -1 then
         return false
     end
-    -- It must share the request's memory pool. An nginx that is built without the cache lacks the field r.cache, so all later fields
-    -- move up by one word. The pool is then found in the field that we declare just before it.
+    -- The connection must use the request's memory pool. An nginx that is built without the cache lacks the field r.cache, so all later
+    -- fields of the request move up by one word. The pool is then found in r.states, the field that we declare just before r.pool.
     local pool_if_built_without_cache = r.states
     local shares_pool = c.pool == r.pool or c.pool == pool_if_built_without_cache
     if c.pool == nil or not shares_pool then
@@ -108,7 +112,7 @@ local function check_connection(r)
     end
     for _, offset in ipairs({ TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC }) do
         local tail = cast(CONNECTION_TAIL, cast(WORDS, c) + offset)
-        -- At the right offset, the connection has one request, and its serial number equals the copy in its log.
+        -- At the right offset, the connection's request count is 1, and its serial number equals the copy that nginx keeps in c.log.
         if tail.requests == 1 and tail.number == c.log.connection and proxy_header_fits(c) then
             tail_offset = offset
             return true
@@ -163,14 +167,15 @@ local function check_upstream(r)
     if not fits.connection or not fits.cleanup then
         return false
     end
+    -- Unlike check_connection, require r.pool at its declared position, which rules out an nginx that is built without the cache.
     if r.pool ~= r.connection.pool or r.states ~= nil then
         return false
     end
     return events_fit(r.connection) and peer_fits(r)
 end
 
--- Report whether the memory holds the cache entry of the fake request, whose cache key is the empty string. An entry stores the MD5 of
--- its key twice in a row. header_start is the size of the cache file's header plus that of the line with the key.
+-- Report whether `entry` points to the cache entry of the fake request, whose cache key is the empty string. An entry stores the MD5 of its
+-- key twice in a row. header_start is the size of the cache file's header, plus the size of the line "KEY: " that follows it.
 local function is_entry_of_empty_key(entry)
     local both_hashes = MD5_OF_EMPTY_STRING:rep(2)
     return ffi.string(entry.key, #both_hashes) == both_hashes
@@ -191,7 +196,7 @@ local function cache_entry_fits(r, entry)
         return false
     end
 
-    -- The strings come second, because nginx follows their pointers. That is safe only now that their neighbours are verified.
+    -- Test the string fields only after the numbers, because nginx follows their pointers. That is safe only if their neighbours fit.
     entry.etag.data, entry.etag.len = "tag", 3
     entry.vary.data, entry.vary.len = "name", 4
     return write_header() and ffi.string(header.etag) == "tag" and ffi.string(header.vary) == "name"
@@ -221,14 +226,15 @@ local function check_cache(r)
     return false
 end
 
---- Find out by how much the later fields of the cycle are shifted. They include the table of all connections. Store the shift and
--- the size of that table in _M.table_shape.
+--- Find out by how much the later fields of nginx's cycle are shifted (see CYCLE_SHIFTS). These fields include the table of all
+-- connections. Store the shift and the size of that table in _M.table_shape.
 -- @return a pointer through which those fields can be read; nil if no shift fits
 -- @treturn number the slot (index) of the connection c in the table
 local function measure_cycle(c)
     for _, shift in ipairs(CYCLE_SHIFTS) do
         local cycle = cast("headgate_cycle *", cast("char *", C.ngx_cycle) + shift)
-        -- The arrays of read events and write events run parallel to the table, so c must have the same index in both.
+        -- The arrays of read events and write events run parallel to the table. So at the right shift, the read event and the write event
+        -- of c have the same index, which is the slot of c. Subtracting two pointers gives an index.
         local slot = c.read - cycle.read_events
         if slot > 0 and slot < cycle.connection_n and cycle.write_events + slot == c.write then
             _M.table_shape.cycle_shift = shift
@@ -288,11 +294,13 @@ local function check_overload(r)
     end
     local c = r.connection
     local cycle, slot = measure_cycle(c)
-    -- Overload protection will note in log.account which Service a connection belongs to, so nginx must have left that field at 0.
+    -- Overload protection will store a connection's Service in log.account, a field that it borrows from nginx's log structure. So nginx
+    -- must have left that field at 0.
     if not cycle or c.log.account ~= 0 then
         return false
     end
-    -- It also wraps nginx's accept handler. If nginx lacks that symbol, reading it raises an error, which _M.check() catches.
+    -- Overload protection also wraps nginx's accept handler. If nginx lacks that symbol, reading it raises an error, which _M.check()
+    -- catches.
     if C.ngx_event_accept == nil then
         return false
     end
@@ -300,7 +308,8 @@ local function check_overload(r)
     local error_flag_fits = band(_M.connection_tail(c).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
     local reusable_flag, counter_fits = measure_reusable_flag(c, cycle)
 
-    -- For example, if slot 3 lies 720 bytes into the table, a connection takes 240 bytes.
+    -- Derive the size of a connection from its position. For example, if slot 3 lies 720 bytes into the table, a connection takes 240
+    -- bytes.
     local connection_bytes = (cast("char *", c) - cycle.connections) / slot
     _M.table_shape.connection_bytes = connection_bytes
     _M.table_shape.tail_offset = tail_offset * WORD_BYTES
@@ -359,7 +368,7 @@ function _M.check(request, version)
     local mismatches = {}
     for _, group in ipairs(GROUPS) do
         if version < (group.only_before_version or math.huge) then
-            local ok, result = pcall(group.check, r) -- it fails where nginx lacks a symbol
+            local ok, result = pcall(group.check, r) -- a check raises an error if nginx lacks a symbol that it uses
             fits[group.name] = ok and result == true
             if not fits[group.name] then
                 mismatches[group.name] = "this build of nginx has other structures than headgate "

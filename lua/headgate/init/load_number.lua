@@ -1,5 +1,5 @@
---- Lets a worker find out that a reload has replaced it. During a reload, old workers still accept connections for a moment,
--- and must not respond on behalf of the new configuration.
+--- Lets a worker find out that a reload has replaced it. During a reload, the old workers still accept connections for a moment. They must
+-- know that they are old, so that they do not answer as if they ran the new configuration.
 --
 -- The master increments the "load number" each time it loads nginx.conf. A number becomes current only when its first worker starts,
 -- so a failed reload changes nothing. In all functions, `meta` is the shared dict that holds the numbers.

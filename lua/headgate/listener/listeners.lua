@@ -7,7 +7,7 @@
 -- A port is a table with these fields:
 --   listeners  listener IDs by hostname; the key "" stands for the catch-all listener, which has no hostname
 --   shared     true if Ingresses are served there too
---   kept       listener IDs by reserved hostname, or nil; find_reserving_listener explains it
+--   kept       listener IDs by hostname, for the hostnames that an Ingress must not take over (see find_reserving_listener); may be nil
 --   class      the Ingress class, if the address belongs to one
 local class_suffix = require("headgate.route.class").suffix
 
@@ -27,6 +27,7 @@ local MAX_CACHED_RESULTS = 32768
 local PORT_WITHOUT_LISTENER = { listeners = {} }
 _M.PORT_WITHOUT_LISTENER = PORT_WITHOUT_LISTENER
 
+-- build_listener and build_port convert a pushed JSON object when a worker first needs it. `name` is the object's key.
 local function build_listener(decoded, name)
     decoded.id = match(name, "^listener/(.*)$")
     return decoded
@@ -72,14 +73,15 @@ local function index_classes(classes)
     return ports
 end
 
---- @tparam table deps
+--- Create the lookup object of a worker.
+-- @tparam table deps
 --   state: this worker's view of the configuration
 --   has_host: function(name), reports whether exactly that hostname is configured. The name "" is the catch-all Ingress host,
 --     and "<hostname>/<listener ID>" is a hostname with routes on that listener.
 --   config: the settings from nginx.conf
 --   parse: ngx.ssl.parse_pem_cert
 function _M.new(deps)
-    local ports_in_nginx_conf = deps.config.gateway_ports
+    local ports_in_nginx_conf = deps.config.gateway_ports -- such as { "0.0.0.0:8080" }
     -- Build the index of all addresses and ports from the daemon's list, and from the ports that nginx.conf opens for Gateways.
     local function build_index(decoded)
         local gateway_addresses = {}
@@ -98,9 +100,10 @@ function _M.new(deps)
     end
     return setmetatable({
         has_host = deps.has_host,
-        mtls_hosts = deps.config.authorities,
+        mtls_hosts = deps.config.authorities, -- has a key for each hostname with its own server block, such as for client certificates
 
-        -- These four tables read objects from the daemon. Their get(key, config_version) converts an object with the given function.
+        -- These four caches give access to the objects that the daemon has pushed. get(key, config_version) returns an object, converted by
+        -- the function that is passed here.
         indexes = deps.state:kind("setting", build_index),
         ports = deps.state:kind("setting", build_port),
         listeners = deps.state:kind("setting", build_listener),
@@ -118,8 +121,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Report whether there are Gateways, or Ingress classes with their own addresses. This also refreshes the index.
--- Call the methods that take no config_version only after this has returned a true value.
+--- Load the index of the current configuration, and return it. The result is false if there are neither Gateways nor Ingress classes with
+-- their own addresses. The methods that take no config_version may be called only after in_use() has returned an index.
 function _M:in_use(config_version)
     if self.config_version ~= config_version then
         local index = self.indexes:get("ports", config_version) or self.nginx_conf_index
@@ -134,7 +137,7 @@ local function wildcard_address(address)
     return find(address, ":", 1, true) and "::" or "0.0.0.0"
 end
 
---- Report whether nginx listens on this port on all addresses only because a Gateway needs it.
+--- Report whether nginx listens on this port number at the wildcard address, and does so only because a Gateway needs it.
 local function opened_for_gateways(self, address, number)
     local keys_by_address = self.nginx_conf_index and self.nginx_conf_index.port_keys[number]
     return keys_by_address and keys_by_address[wildcard_address(address)]
@@ -189,7 +192,8 @@ function _M:port_at(destination, find_port)
     return port
 end
 
---- Call try for a name and its wildcards, such as "a.shop.test", "*.shop.test" and "*.test". Return its first true result.
+--- Call try for a name and then its wildcards, such as "a.shop.test", "*.shop.test" and "*.test". Stop at the first result that is not nil
+-- or false, and return it.
 local function most_specific(name, try)
     local found = try(name)
     local dot = find(name, ".", 2, true)
@@ -200,8 +204,8 @@ local function most_specific(name, try)
     return found
 end
 
---- Report whether an Ingress serves the hostname. self.mtls_hosts holds the hostnames with client certificate checks from nginx.conf,
--- which may be known before the daemon has sent their routes.
+--- Report whether an Ingress serves the hostname. After a reload, nginx.conf may already list a hostname in self.mtls_hosts, while the
+-- daemon has not yet pushed its routes. Such a hostname counts too.
 local function is_ingress_host(self, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.") -- "a.shop.test" becomes "*.shop.test"
     return self.has_host(name) or self.has_host(wildcard)
@@ -224,7 +228,7 @@ local function find_reserving_listener(self, port, name)
         end
         return nil
     end)
-    return port.kept[best_match or ""]
+    return port.kept[best_match or ""] -- if no hostname matches, look up the catch-all name
 end
 
 -- Return the ID of the listener for a hostname, or nil or false if there is none. The precedence is:
@@ -257,7 +261,8 @@ end
 
 local function find_and_cache_listener(self, port, name)
     reserve_cache_slot(self)
-    -- A name with a leading "*" or a slash could match an internal key, so treat it as no name.
+    -- The name comes from the client. With a leading "*" it could match a wildcard's key, and with a slash a key such as
+    -- "shop.test/<listener ID>". Treat such a name as no name.
     local safe_name = name
     if byte(name) == STAR or find(name, "/", 1, true) then
         safe_name = ""
@@ -319,15 +324,16 @@ function _M:covering(name, config_version)
     return ids
 end
 
---- @treturn table the classes with addresses of their own, each with its name
+--- Return the list of Ingress classes that have their own addresses. Each class is a table with a `name`.
 function _M:classes(config_version)
     return self:in_use(config_version) and self.index.classes or NONE
 end
 
---- Report whether Ingress classes forbid serving a hostname on a port. For example, with a class "internal" that has its own addresses:
---   - On those addresses, every hostname that the class does not have is withheld.
+--- Report whether a hostname must not be served on a port, because of Ingress classes with their own addresses. For example, suppose that
+-- the class "internal" has its own addresses:
+--   - On those addresses, every hostname that does not belong to the class is withheld.
 --   - On all other addresses, a hostname of the class is withheld, unless an ordinary Ingress or a listener serves it there too.
--- The host shop.test of that class is stored as "shop.test/@internal", and class_suffix returns the "/@internal".
+-- The host shop.test of that class is stored as "shop.test/@internal". class_suffix("internal") returns "/@internal".
 -- @tparam table|nil port the result of port()
 function _M:withholds(port, name, config_version)
     if port and port.class then

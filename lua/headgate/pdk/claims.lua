@@ -11,11 +11,12 @@ local ipairs, pairs, type = ipairs, pairs, type
 local _M = {}
 
 local NONE = {}
--- In route.needed_claims, a claim has either the set of values that the route checks for, or this constant.
+-- route.needed_claims maps the name of a claim to the set of values that the route checks for. If the route needs the claim's whole value,
+-- the entry is this constant instead.
 local WHOLE_CLAIM = true
 -- These claims are space-separated lists (RFC 8693 section 4.2).
 local SPACE_SEPARATED = { scope = true, scp = true }
--- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID.
+-- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID. Such numbers are ignored.
 local MAX_EXACT_NUMBER = 2 ^ 53
 
 --- Convert a string, number or boolean to a string. Return nil for other values.
@@ -65,8 +66,9 @@ end
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
--- A policy may list thousands of values and apply to many routes. Those routes receive the same Lua table for each condition, so these
--- caches use that table as the key, and build each set only once. Weak keys let an entry go when its configuration is gone.
+-- A condition names a claim and the values that it may have. A policy may list thousands of values, and apply to many routes. All these
+-- routes receive the same Lua table for a condition. So the two caches below use tables as keys, and build each set of values only once.
+-- The keys are weak, so an entry is garbage collected when its policy is gone.
 local WEAK_KEYS = { __mode = "k" }
 local sets_by_condition = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
@@ -124,8 +126,8 @@ local function percent_encode(character)
     return format("%%%02X", character:byte())
 end
 
---- Format a claim as one string, with commas between list elements. A comma inside an element is percent-encoded,
--- because the group "a,admin" would otherwise be read as two groups. So is a leading or trailing space.
+--- Format a claim as one string, with commas between list elements. A comma inside an element is percent-encoded, because the group
+-- "a,admin" would otherwise be read as two groups. A leading or trailing space is encoded too, because the backend may trim it.
 local function format_claim(value)
     if type(value) ~= "table" then
         return text_of(value)
@@ -156,7 +158,7 @@ function _M.reader(name, route)
         end
         local value = find_claim(claims, name)
         local text = format_claim(value)
-        return text
+        return text -- the local variable avoids a tail call, which LuaJIT cannot compile
     end
 end
 
@@ -227,6 +229,7 @@ end
 -- @tparam table conditions lists of a claim's name and its values (claims.Conditions in Go)
 -- @treturn function function(claims) reports whether each named claim has one of its values
 function _M.matcher(conditions, route)
+    -- Start with a matcher that accepts every authenticated client. Each condition wraps the matcher so far in a stricter one.
     local matches = function(claims) return claims ~= nil end
     for _, condition in ipairs(conditions) do
         local name = condition[1]

@@ -10,7 +10,8 @@ local _M = {}
 local SLASH = byte("/")
 -- CAPTURES provides the regex capture groups as the variables ${1} to ${9}.
 local CAPTURES = {}
--- DECODED is the set of variables that nginx has decoded, which must be percent-encoded for use in a URL.
+-- DECODED is the set of variables whose values nginx has percent-decoded. They must be encoded again for use in a URL. The capture groups
+-- belong to the set, because they are taken from the decoded path.
 local DECODED = { uri = true, remote_user = true }
 for group = 1, 9 do
     DECODED[tostring(group)] = true
@@ -20,8 +21,8 @@ for group = 1, 9 do
     end
 end
 
+-- Percent-encode the value of the variable `name` if it is in DECODED. The pattern matches every character that a URL path does not allow.
 local function escape(value, name)
-    -- Encode every character that is not allowed in a URL path.
     return DECODED[name] and encode(value, "[^%w/._~!$&'()*+,;=:@-]") or value
 end
 
@@ -33,7 +34,7 @@ end
 --- Return the Location header for a redirect to a URL or a path.
 -- @tparam boolean relative true to keep a path relative, instead of adding the request's scheme and host
 function _M.location(r, target, relative)
-    if byte(target) ~= SLASH then
+    if byte(target) ~= SLASH then -- the target is already a URL
         return target
     end
     -- Use the host only if it has nothing but the characters of a hostname, an IP address and a port.
@@ -41,7 +42,9 @@ function _M.location(r, target, relative)
     if authority then
         return r:scheme() .. "://" .. authority .. target
     end
-    return (gsub(target, "^[/\\%c]+", "/")) -- browsers would read a leading "//" as the start of a hostname
+    -- Keep the path relative. Reduce leading slashes, backslashes and control characters to one slash, because browsers would read
+    -- "//evil.test" as a URL with that hostname.
+    return (gsub(target, "^[/\\%c]+", "/"))
 end
 
 return _M

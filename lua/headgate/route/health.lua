@@ -7,7 +7,7 @@ local _M = {}
 local NONE = {}
 local PATH = "/healthz"
 
---- Report whether the catch-all host has its own rule for the path. As in ingress-nginx, the prefix "/" does not count.
+--- Report whether `host` has its own rule for the path. As in ingress-nginx, a rule for the prefix "/" does not count.
 local function has_rule(router, host, path)
     local paths = host.paths
     if paths.regex then
@@ -19,17 +19,19 @@ local function has_rule(router, host, path)
     return (paths.exact or NONE)[path] or (paths.prefix or NONE)[PATH]
 end
 
---- @tparam table deps
+--- Create the handler for health checks.
+-- @tparam table deps
 --   ngx     the ngx API
 --   router  matches a path against a host's rules
 --   path    returns the path of the current request
 --   note    adds a line to the output of `headgate explain`; nil for real requests
--- @treturn function takes the catch-all host, which has the Ingress rules without a hostname, or nil. If the request is a health
---   check, the function responds and returns true.
+-- @treturn function function(host), which responds and returns true if the request is a health check. `host` is the catch-all host,
+--   which holds the Ingress rules without a hostname. It is nil if there are no such rules.
 function _M.new(deps)
     local ngx = deps.ngx
     return function(host)
-        -- The path points into nginx's memory. Rule out long paths before copying it into a Lua string.
+        -- The path is an FFI object that points into nginx's memory. Rule out paths that are longer than "/healthz/" before copying it into
+        -- a Lua string.
         local path = deps.path()
         if #path > #PATH + 1 then
             return false

@@ -4,28 +4,36 @@
 -- The "owner" of a filter is the place where it was configured: headgate's configuration file, a Gateway, a ListenerSet or the route.
 -- Owners are numbered in that order, from access.CONFIGURATION (1) to access.ROUTE (4).
 local access = require "headgate.route.access"
--- chain(earlier, hook, conf) returns a function(r) that calls earlier(r), if there is one. Unless that returns true, it then calls
--- hook(conf, r). `r` is the request.
+-- chain(earlier, hook, conf) appends a hook to a chain. It returns a function(r), where `r` is the request. That function first calls
+-- earlier(r), unless `earlier` is nil. If earlier(r) does not return true, it then calls hook(conf, r).
 local chain = require "headgate.route.chain"
 local entry = require "headgate.route.entry"
 
 local _M = {}
 
--- A hook is a point in a request's life at which filters can act. For example, "choose" runs before the backend is chosen, "send" just
--- before the request goes to it, and "header" runs for the response headers. This file treats all the hooks below alike: it chains
--- the filters' functions in one fixed order (filter/order.lua). The hooks of access checks are not listed, because access.lua orders
--- them by owner.
+-- A hook is a point in a request's life at which filters can act. For each hook below, this file chains the functions of the route's
+-- filters in one fixed order (filter/order.lua). The hooks of access checks are not listed, because access.lua orders them by owner.
 local HOOKS = {
-    "arrived", "first", "target", "choose", "send", "ready", "error", "received", "header", "body",
-    "log", "refuses",
+    "arrived", -- before any filter has changed the request
+    "first", -- before the redirect to HTTPS and the body limit
+    "target", -- returns the rewritten path, for the evaluation of a policy's `except` list
+    "choose", -- before the backend is chosen
+    "send", -- just before the request goes to the backend
+    "ready", -- after "send", when the request no longer changes
+    "error", -- looks for an error page
+    "received", -- for a backend's response, before "header"
+    "header", "body", -- for the headers and the body of the response
+    "log", -- at the end of the request
+    "refuses", -- checks other ways to read an ambiguous path
 }
 -- These filters implement Ingress annotations. A Gateway API route can get them only from the configuration file.
 local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
---- Return the owner of annotation-style settings. An Ingress can override defaults such as globalAuth, so the route owns them.
--- An HTTPRoute cannot override them, so the configuration file owns them.
+--- Return the owner of the settings that Ingress annotations can configure. On an Ingress, annotations can override defaults such as
+-- globalAuth, so the owner is the route. An HTTPRoute cannot override them, so the owner is the configuration file.
 local function owner_of_annotations(route)
-    -- route.made_by describes the object that defines the route. Its first element is the object's kind.
+    -- route.made_by describes the object that defines the route, and its first element is the object's kind. A route without it counts as
+    -- an Ingress.
     local is_ingress = not route.made_by or route.made_by[1] == "Ingress"
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
@@ -79,8 +87,8 @@ local function instances_of(modules, route)
     return instances
 end
 
---- A policy's `except` list exempts requests such as GET /health from its checks. Make plan.decide_exemptions evaluate these lists.
--- Every check of a policy carries a copy of the same list, so only the policy's first check is recorded.
+--- Make plan.decide_exemptions evaluate the `except` lists of the given checks. A policy's `except` list exempts requests such as GET
+-- /health from the policy's checks. Every check of a policy carries a copy of the same list, so only the policy's first check is used.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.exceptions_by_policy then
@@ -93,8 +101,9 @@ local function add_exceptions(plan, checks)
     end
 end
 
---- Return a "send" hook that first runs route.handovers. headgate removes credentials from a request while the filters run. Each of
--- these functions, which filters register when they are built, passes one credential on to the backend (pdk/credentials.lua).
+--- Return a "send" hook that first runs the functions in route.handovers. headgate removes credentials from a request while the filters
+-- run. A filter that wants the backend to get a credential registers a function in route.handovers, which puts that credential back
+-- (pdk/credentials.lua).
 local function with_handovers(route, send)
     local handovers = route.handovers
     if not handovers then
@@ -120,7 +129,7 @@ end
 function _M.build(modules, route, allows_nonstandard_headers)
     local plan = { early = true }
     local instances = instances_of(modules, route)
-    -- The route's IP allow-list (route.clients) is no filter. access.build adds a check for it, unless this owner is nil.
+    -- The route's IP allow-list (route.clients) is not a filter. access.build adds a check for it, unless allow_list_owner is nil.
     local allow_list_owner = route.clients and owner_of_annotations(route)
     for _, instance in ipairs(instances) do
         local hooks = instance.hooks

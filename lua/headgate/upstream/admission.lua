@@ -20,7 +20,8 @@ local CLIENT_POLL_SECONDS = 0.5
 local MIN_RETRY_AFTER_SECONDS = 1
 
 --- Create the admission control of one upstream.
--- @tparam table|nil runtime the upstream's health and load (runtime.lua); nil for the one instance that upstreams without limits share
+-- @tparam table|nil runtime the upstream's health and load (runtime.lua). It is nil for the one instance that all upstreams without limits
+-- share.
 -- @tparam table deps
 --   counters       counters in shared memory, to which each worker contributes its own count; see shared/counters.lua
 --   dict           a shared dict, for the queue
@@ -54,11 +55,13 @@ end
 
 --- Return the number of requests in flight to the upstream, summed over all workers.
 local function total_in_flight(self)
-    -- runtime/members.lua sets self.counter to a shared counter. Without one, only this worker's requests are known.
+    -- self.counter identifies the upstream's counter in shared memory, and is set from outside, by runtime/members.lua. Without a shared
+    -- counter, only this worker's requests are known.
     local counter = self.counter
     return counter and self.counters:sum(counter) or self.running
 end
 
+--- Set the number of this worker's requests in flight, and publish it to the other workers.
 local function set_running(self, n)
     self.running = n
     if self.counter then
@@ -76,7 +79,7 @@ local function capacity(self)
     runtime:sync_health() -- applies the ejections that other workers have published
     -- Suppose that the limit per peer is 10, two peers are available, and 7 requests are stuck on a third, ejected peer.
     -- total_in_flight() includes those 7. So the capacity is 2 * 10 + 7, which lets the available peers take their full 20.
-    local available_peers = max(1, runtime.available_count)
+    local available_peers = max(1, runtime.available_count) -- at least 1, so that requests are admitted even if no peer is available
     return min(limit, self.peer_limit * available_peers + runtime:load_of_unavailable())
 end
 
@@ -99,12 +102,12 @@ end
 -- @treturn number seconds after which to check again
 local function try_admit_first_waiter(self)
     local limit = capacity(self)
-    -- Waiting requests draw consecutive ticket numbers, which order them across workers. Find out how many requests of other workers
-    -- have waited longer than ours, and the oldest ticket among them.
+    -- Each waiting request draws a ticket number, which gives the order of arrival across all workers. ahead() returns how many requests of
+    -- other workers have waited longer than ours, and the oldest of their tickets.
     local requests_ahead, oldest_ticket = self.queue:ahead()
     local free_capacity = limit - total_in_flight(self)
-    -- If capacity is free, tell the queue that this worker leaves it to that ticket. If the ticket's worker does not take the
-    -- capacity soon, the queue skips that worker, so that one stalled worker cannot block all others.
+    -- If capacity is free, the request with the oldest ticket should take it. Tell the queue that this worker is waiting for that request.
+    -- If the request's worker does not act soon, the queue skips that worker, so that one stalled worker cannot block all others.
     self.queue:yield_to(free_capacity > 0 and oldest_ticket or nil)
     local admitted = false
     if requests_ahead < free_capacity then
@@ -137,11 +140,12 @@ local function wait_for_turn(self, waiter)
     return "client closed"
 end
 
--- Wait until the request is admitted, and return whether it was. join() returns nil if the queue is full.
+-- Wait in the queue, and return whether the request was admitted.
 local function wait_in_queue(self)
-    local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout)
+    local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout) -- nil if the queue is full
     local outcome = "full"
     if waiter then
+        -- The waiter must leave the queue even if nginx aborts the request during the wait. Otherwise leave_queue() removes it.
         local leave_queue = self.defer(function() self.queue:remove(waiter) end)
         outcome = wait_for_turn(self, waiter)
         leave_queue()
@@ -159,7 +163,7 @@ end
 function _M:enter()
     local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
     if not at_upstream_limit then
-        -- A new request never takes capacity that a waiting one needs.
+        -- A new request must not overtake the waiting requests, so it is admitted only if there is capacity for all of them too.
         local waiting = self:waiting()
         local has_spare_capacity = waiting == 0 or total_in_flight(self) + waiting < capacity(self)
         local admitted = has_spare_capacity and self:try_enter()
@@ -167,7 +171,8 @@ function _M:enter()
             return true
         end
     end
-    -- Only the limit per peer has a queue. If there is no such limit, the request can only have met the upstream's limit.
+    -- Only the limit per peer has a queue. Without that limit, try_enter() has failed because other workers have just filled the limit of
+    -- the whole upstream, so the request is rejected at once too.
     if at_upstream_limit or not self.peer_limit then
         self.runtime:count_event("broken") -- the metric of requests that the circuit breaker has rejected
         return false, MIN_RETRY_AFTER_SECONDS
@@ -184,7 +189,7 @@ function _M:leave()
     self.queue:wake()
 end
 
---- How many requests wait, in all workers.
+--- Return the number of waiting requests, summed over all workers.
 function _M:waiting()
     return self.queue:total()
 end

@@ -14,7 +14,8 @@ local lower, sub = string.lower, string.sub
 
 local _M = {}
 
--- strcspn returns the offset of the first character of `text` that is in `rejected`. pcall ignores a clash with an earlier declaration.
+-- strcspn returns the offset of the first character of `text` that is in `rejected`. Another module may have declared the function already,
+-- so pcall ignores any error.
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 --- finish() splits the head into strings of at most this size. LuaJIT keeps every string in a hash table, but hashes only some bytes
@@ -23,14 +24,14 @@ _M.MAX_PIECE_BYTES = 127
 local MAX_PIECE_BYTES = _M.MAX_PIECE_BYTES
 local SLASH = ("/"):byte()
 
---- The control characters, except NUL, at which strcspn stops anyway.
+--- A string of all control characters, for use with strcspn. NUL is left out, because strcspn stops at NUL anyway.
 _M.CONTROLS = "\127"
 for code = 1, 31 do
     _M.CONTROLS = _M.CONTROLS .. string.char(code)
 end
 
--- The two kinds of fields. Each lists its forbidden characters twice: as plain bytes for a fast search with strcspn, and as a
--- Lua pattern for encoding them (%z is NUL, and %c is any control character).
+-- The two kinds of fields in a head. Each kind lists its forbidden characters twice: as plain bytes for a fast search with strcspn, and as
+-- a Lua pattern for encoding them (%z is NUL, and %c is any control character).
 local HEADER_LINE = { terminator = "\r\n", forbidden_bytes = "\r\n", forbidden_pattern = "[%z\r\n]" }
 local METHOD_OR_TARGET = { terminator = " ", forbidden_bytes = _M.CONTROLS .. " #", forbidden_pattern = "[%c #]" }
 
@@ -45,11 +46,12 @@ _M.NOT_PASSED = {
 local out, target_copy = buffer.new(), buffer.new()
 
 --- Terminate the field that begins at the offset `start` of the buffer, and percent-encode any forbidden characters in it.
+-- @tparam table kind HEADER_LINE or METHOD_OR_TARGET
 local function end_field(start, kind)
     local length = #out - start
     out:put(kind.terminator)
-    -- In a clean field, the first forbidden character is the terminator itself. Otherwise, empty the buffer with get(), and write it
-    -- again with the field encoded.
+    -- The terminator is itself a forbidden character. So if the field is clean, strcspn stops exactly at the terminator. If it stops
+    -- earlier, take the whole text out of the buffer with get(), and write it back with the field encoded.
     if C.strcspn(out:ref() + start, kind.forbidden_bytes) ~= length then
         local text = out:get()
         local before = sub(text, 1, start)
@@ -93,8 +95,8 @@ function _M.begin(method, target, host)
     out:reset():put(method)
     end_field(0, METHOD_OR_TARGET)
     local start = #out
-    -- Copy the target to a buffer, so that its first byte can be read whatever its type.
-    -- The added space ensures that there is a first byte even if the target is empty.
+    -- The target may be a string or a buffer, so copy it to a scratch buffer in order to read its first byte. The added space ensures that
+    -- there is a first byte even if the target is empty.
     target_copy:reset():put(target, " ")
     local has_leading_slash = target_copy:ref()[0] == SLASH
     out:put(has_leading_slash and "" or "/", target)

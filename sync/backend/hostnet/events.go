@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// resyncInterval catches changes that cause no netlink event, such as a new resolv.conf or a flushed neighbour table.
+	// resyncInterval is how often the callback runs without an event. That catches changes that cause no netlink event, such as a new
+	// resolv.conf or a flushed neighbour table.
 	resyncInterval = 10 * time.Second
 	// retryDelay is the time until a failed callback is repeated.
 	retryDelay = time.Second
@@ -33,8 +34,10 @@ type Events struct {
 }
 
 // Subscribe subscribes to link and route events in the caller's network namespace.
+//
 // Link events are needed because the kernel sends no event for IPv4 routes that vanish with their link. Address events are not needed,
-// because every usable address has a local route. They would also fire each time a virtual IP's lifetime is refreshed.
+// because the kernel adds a route to its local table for every usable address, which causes a route event. Address events would also fire
+// each time the lifetime of a virtual IP is refreshed.
 func (r *Reader) Subscribe() (*Events, error) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE})
 	if err != nil {
@@ -74,6 +77,7 @@ func (e *Events) Run(ctx context.Context, onChange func() bool) error {
 	return g.Wait()
 }
 
+// listen reads netlink events, and triggers the callback if an event is relevant, or if the kernel has dropped events.
 func (e *Events) listen(ctx context.Context) error {
 	for ctx.Err() == nil {
 		messages, err := e.conn.Receive()
@@ -84,7 +88,7 @@ func (e *Events) listen(ctx context.Context) error {
 		case err != nil && ctx.Err() == nil:
 			return fmt.Errorf("read events of links and routes: %w", err)
 		}
-		e.reader.yield() // lets the caller run more urgent work
+		e.reader.yield() // a hook from the Reader's creator, which may pause here in favour of more urgent work
 	}
 	return nil
 }
@@ -100,6 +104,7 @@ func (e *Events) isRelevant(m netlink.Message) bool {
 	if table := nl.DeserializeRtMsg(m.Data).Table; table != unix.RT_TABLE_LOCAL {
 		return table == unix.RT_TABLE_MAIN
 	}
+	// The route is in the local table, so its destination is an address of this host. It is relevant unless that address is a virtual IP.
 	attributes, _ := nl.ParseRouteAttr(m.Data[unix.SizeofRtMsg:]) // an unparsable event counts as relevant
 	for _, a := range attributes {
 		if a.Attr.Type == unix.RTA_DST {

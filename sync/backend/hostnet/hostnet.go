@@ -33,7 +33,7 @@ type State struct {
 
 // Reader reads the network namespace in which it was opened. Only one goroutine may call Read.
 type Reader struct {
-	// Netlink is closed with the Reader.
+	// Netlink is the Reader's netlink socket, which callers may use too. Close closes it.
 	Netlink *netlink.Handle
 
 	vips       map[netip.Addr]bool
@@ -58,7 +58,7 @@ func Open(vips []netip.Addr, yield func()) (*Reader, error) {
 // Close releases the netlink socket.
 func (r *Reader) Close() { r.Netlink.Close() }
 
-// Read reads the host's network once.
+// Read opens a Reader, reads the host's network once, and closes the Reader again.
 func Read(vips []netip.Addr) (reach.Host, error) {
 	r, err := Open(vips, func() {})
 	if err != nil {

@@ -11,9 +11,11 @@ import (
 	"headgate/gateway/reach"
 )
 
-// stateBuilder assembles a State, which describes this host's addresses, networks and routes, from netlink dumps. It must get the
-// links first, then the addresses, and then the routes.
-// It leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
+// stateBuilder assembles a State, which describes this host's addresses, networks and routes, from netlink dumps. Call newStateBuilder,
+// addAddresses, addRoute for each route, and sortedState, in that order.
+//
+// The State leaves out virtual IP addresses (VIPs), because they can move to another host at any time. The functions Addr and Prefix
+// convert the netlink library's types to those of net/netip.
 type stateBuilder struct {
 	State
 	vips               map[netip.Addr]bool
@@ -31,7 +33,7 @@ func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuild
 func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	const (
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
-		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // IPv6 uses the bit of IFA_F_SECONDARY for temporary addresses.
+		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // for IPv6, the bit IFA_F_SECONDARY marks a temporary address
 	)
 	// Move the last-resort addresses to the end, so that the others are preferred as sources.
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
@@ -75,7 +77,7 @@ func (s *stateBuilder) addRoute(r netlink.Route) {
 		return
 	}
 	switch {
-	case len(r.MultiPath) > 0: // record each next hop as a route of its own
+	case len(r.MultiPath) > 0: // record each next hop as a separate route; r is a copy, so it can be overwritten for each hop
 		for _, hop := range r.MultiPath {
 			r.LinkIndex = hop.LinkIndex
 			r.Gw = hop.Gw
@@ -140,8 +142,9 @@ func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 	if r.Protocol != unix.RTPROT_KERNEL {
 		return false
 	}
-	// The kernel has added this route for some address, and the caller has ruled out the usable ones. An IPv6 route does not name that
-	// address, so assume that it was skipped. An IPv4 route does, so it is kept if a usable source address was found for it.
+	// The kernel has added this route for one of the host's addresses, and addOnLinkRoute has already handled the networks of usable
+	// addresses. An IPv6 route does not say for which address it was added, so assume a skipped address. For an IPv4 route, assume that only
+	// if sourceAddress has found no usable source address.
 	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 
@@ -181,8 +184,9 @@ func (s *stateBuilder) sortedState() State {
 	return s.State
 }
 
-// isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in vips. headgate adds
-// them as single, non-permanent addresses with noprefixroute, either on loopback or with a lifetime of at most a minute.
+// isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in stateBuilder.vips. It goes
+// by the way in which headgate adds them: as a /32 or /128 with the flag noprefixroute and a limited lifetime. That lifetime is at most a
+// minute, unless the address is on loopback.
 func isServiceVIP(a netlink.Addr) bool {
 	const loopbackIndex = 1
 	const maxLifetimeSeconds = 60

@@ -31,7 +31,7 @@ type Conf struct {
 type ConfError struct {
 	// Message is nginx's first error message, without the file name.
 	Message string
-	// Line in the configuration; 0 when nginx names none.
+	// Line is the line of the configuration that has the error, or 0 if nginx names none.
 	Line int
 	// Output is the whole output of nginx.
 	Output string
@@ -50,12 +50,14 @@ const (
 	confMode    = 0o640
 )
 
-// A new configuration is first written to the candidate path and tested there. Only then does it replace nginx.conf.
+// candidatePath returns the path at which a new configuration, the candidate, is written and tested before it replaces nginx.conf.
 func (p *Proxy) candidatePath() string { return p.cfg.Candidate }
-func (p *Proxy) lastGoodPath() string  { return p.cfg.Conf + ".last" }
 
-// Test has nginx check a configuration without loading it. The error is a *ConfError when nginx does
-// not accept it. A configuration that passes may still fail: nginx -t runs no Lua.
+// lastGoodPath returns the path at which the previous nginx.conf is kept, for a rollback.
+func (p *Proxy) lastGoodPath() string { return p.cfg.Conf + ".last" }
+
+// Test lets nginx check a configuration without loading it. The error is a *ConfError if nginx rejects the configuration. A configuration
+// that passes may still fail later, because nginx -t runs no Lua.
 func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,8 +91,9 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		}
 	}
 	testedPath := path
-	// nginx -t creates the files that the configuration names. Some are in ProxyDir, which nginx's user can write. That user could put a
-	// symlink there, and so have a file created elsewhere with this process's rights. So test a copy whose paths avoid that folder.
+	// nginx -t creates the files that the configuration names. Some of them are in ProxyDir, to which nginx's user can write. That user could
+	// put a symlink there, and so make nginx -t create a file elsewhere, with the rights of this process. To prevent that, test a copy of the
+	// configuration whose paths avoid that folder.
 	if p.cfg.ProxyDir != "" {
 		var err error
 		if testedPath, err = p.isolatedCopy(path); err != nil {
@@ -171,6 +174,7 @@ func (p *Proxy) installCandidate() error {
 	if err := statefile.Remove(p.lastGoodPath()); err != nil {
 		return err
 	}
+	// Use a hard link instead of a rename, so that nginx.conf exists at all times.
 	if err := os.Link(p.cfg.Conf, p.lastGoodPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("keep the last good configuration: %w", err)
 	}

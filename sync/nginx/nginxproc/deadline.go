@@ -32,9 +32,9 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 		if done() {
 			return true
 		}
-		// Shortly before the deadline, extend it if nginx is still busy.
+		// If the deadline is less than idleGrace away and nginx is still busy, move the deadline to just over idleGrace from now.
 		if time.Until(deadline) < idleGrace && isStartingWorkers(master, oldChildren) {
-			deadline = time.Now().Add(idleGrace + time.Second) // the extra second limits reads of /proc to one per second
+			deadline = time.Now().Add(idleGrace + time.Second) // with the extra second, isStartingWorkers next reads /proc in a second
 		}
 		expired = time.Now().After(deadline)
 		return expired

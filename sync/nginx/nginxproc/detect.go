@@ -56,12 +56,13 @@ type Installation struct {
 	Features Features
 	// Modules are the absolute paths of the NDK and Lua modules, in that order. It is empty if both are built in.
 	Modules []string
-	// LuaPath and LuaCPath are lua_package_path and lua_package_cpath without our own files and
-	// without a trailing ";;".
+	// LuaPath and LuaCPath are the values for lua_package_path and lua_package_cpath, without headgate's own files, and without the trailing
+	// ";;" that stands for the built-in path.
 	LuaPath, LuaCPath string
 }
 
-// binaryPaths and the next three functions list the usual install locations, in order of preference. "*" matches the CPU architecture.
+// binaryPaths and the next three functions list the usual install locations, in order of preference. In a path, "*" matches the CPU
+// architecture.
 func binaryPaths() []string {
 	return []string{
 		"/usr/local/openresty/nginx/sbin/nginx",
@@ -143,10 +144,10 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 type buildInfo struct {
 	version     string
 	openResty   bool
-	prefix      string
-	modulesPath string
-	hasLua      bool // built in
-	hasNDK      bool // built in
+	prefix      string // the configure argument --prefix
+	modulesPath string // the configure argument --modules-path
+	hasLua      bool   // the Lua module is built in
+	hasNDK      bool   // the Nginx Development Kit is built in
 	hasHTTP3    bool
 	hasThreads  bool
 }
@@ -330,7 +331,7 @@ func (s Search) chooseBinary(inst *Installation) {
 	case s.Binary != "":
 		inst.Binary = s.Binary
 		inst.Reason = IsConfigured
-	case slices.Contains(installed[1:], s.Current): // The search order would now choose another binary than the one in use.
+	case slices.Contains(installed[1:], s.Current): // The binary in use is not the first in the search order, but it stays in use.
 		inst.Binary = s.Current
 		inst.Reason = IsCurrent
 	default:
@@ -358,7 +359,7 @@ func (s Search) installedBinaries() []string {
 	return found
 }
 
-// SameProgram reports whether two paths lead to one file now.
+// SameProgram reports whether two paths lead to the same file, for example through a symbolic link.
 func SameProgram(a, b string) bool {
 	if a == b {
 		return true

@@ -43,15 +43,15 @@ func (p *Proxy) writeFiles(files []File) error {
 		if err == nil && bytes.Equal(existing, f.Content) {
 			continue
 		}
-		if err := statefile.WriteExact(f.Path, f.Content, confMode); err != nil {
+		if err := statefile.WriteExact(f.Path, f.Content, confMode); err != nil { // with the same permissions as nginx.conf
 			return fmt.Errorf("write a certificate for backends: %w", err)
 		}
 	}
 	return statefile.SyncFolder(p.cfg.FilesDir)
 }
 
-// removeLeftovers cleans up after a killed headgate process. It removes the candidate (a configuration that was still being tested),
-// unused key files, and the PID files of nginx -t. Only the first call does anything.
+// removeLeftovers cleans up after a killed headgate process. It removes the candidate (a new nginx.conf that was still being tested), the
+// PID files of nginx -t, and the unused files in FilesDir. Only the first call does anything.
 func (p *Proxy) removeLeftovers() {
 	if p.leftoversRemoved {
 		return

@@ -52,15 +52,16 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
 	p.setMaster(newMaster, nil) // nil, because the new master is not a child of this process
-	// Interrupt the wait for the old master's exit, so that the new master is watched instead.
+	// Another goroutine may be waiting for the old master to exit. unwatch interrupts that wait, so that it watches the new master instead.
 	if p.unwatch != nil {
 		p.unwatch()
 	}
 	return true, nil
 }
 
-// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
-// either of them. The other master must belong to this proxy too, and must have a worker that accepts requests.
+// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master. p.master, the master that
+// this process tracks, may be either of them. The pair counts only if the other master also belongs to this proxy, and has a worker that
+// accepts requests.
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	// If the tracked master is the old one, the new master is among its children.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {

@@ -36,7 +36,8 @@ func (p *Proxy) copyOrphanSockets() inheritedSockets {
 	if err != nil {
 		return inheritedSockets{}
 	}
-	// Start with the newest worker. If two workers have different sockets for one Unix path, the path leads to the newer socket.
+	// Copy from the newest worker first. Two workers may have different sockets for the same Unix path, and the file then belongs to the newer
+	// socket.
 	slices.SortFunc(orphans, func(a, b process) int { return cmp.Compare(b.started, a.started) })
 	sockets := inheritedSockets{workers: orphans}
 	seen := make(map[string]bool)
@@ -50,7 +51,8 @@ func (p *Proxy) copyOrphanSockets() inheritedSockets {
 	return sockets
 }
 
-// copyFrom copies a worker's listening sockets. It skips the sockets whose key (see inheritanceKey) is in seen, and adds the other keys.
+// copyFrom copies a worker's listening sockets. Workers share most of their sockets, so seen holds the inheritanceKey of each socket that
+// has already been copied. copyFrom skips those sockets, and adds the keys of the others.
 func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error {
 	dir := filepath.Join("/proc", strconv.Itoa(worker.pid), "fd")
 	entries, err := os.ReadDir(dir)
@@ -93,7 +95,8 @@ func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 	return nil
 }
 
-// inheritanceKey returns "" for a socket that the new master must not inherit. Of the sockets with the same key, it needs only one.
+// inheritanceKey returns a key that identifies a listening socket. Of several sockets with the same key, the new master needs only one. The
+// key is "" for a socket that the new master must not inherit.
 // procLink is the target of the descriptor's link in /proc, such as "socket:[4711]".
 func inheritanceKey(fd int, procLink string) string {
 	address := listeningAddressOf(fd)
@@ -103,7 +106,7 @@ func inheritanceKey(fd int, procLink string) string {
 		return "udp " + procLink
 	}
 	if path, isUnix := strings.CutPrefix(address, "unix:"); isUnix && isMissing(path) {
-		return "" // nginx would not recreate the deleted file of an inherited socket.
+		return "" // The socket's file was deleted. nginx must bind a new socket, because it does not recreate the file of an inherited one.
 	}
 	return address
 }
@@ -194,7 +197,7 @@ func (p *Proxy) replaceOrphans(ctx context.Context, logs *failureDiagnosis, newM
 	orphans := inherited.workers
 	// If the old master is still alive, kill it first, because it would restart the workers.
 	if old := inherited.master; old.pid != 0 {
-		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
+		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since the sockets were copied
 		if err := old.kill(ctx, killedMasterTimeout); err != nil {
 			return err
 		}

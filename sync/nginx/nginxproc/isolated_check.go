@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 )
 
-// checkFolderName names a private folder that `nginx -t` uses instead of the proxy's socket folder, "proxy" (see isolatedCopy).
-// The name must not be longer than "proxy", because a Unix socket path may have at most 107 bytes.
+// checkFolderName names a private folder that `nginx -t` uses instead of Config.ProxyDir (see isolatedCopy). That folder is called "proxy",
+// and holds Unix sockets, whose paths may have at most 107 bytes. So this name must not be longer than "proxy".
 const checkFolderName = "check"
 
-// checkFolder replaces Config.ProxyDir while nginx -t runs. Only this process's user can enter it.
+// checkFolder returns the folder that replaces Config.ProxyDir while nginx -t runs. Only this process's user can enter it.
 func (p *Proxy) checkFolder() string {
 	return filepath.Join(filepath.Dir(p.cfg.ProxyDir), checkFolderName)
 }
@@ -28,7 +28,8 @@ func (p *Proxy) testPIDPrefix() string {
 // isolatedCopy writes a copy of a configuration for `nginx -t`, with checkFolder in place of Config.ProxyDir. The caller removes the copy.
 //
 // nginx -t creates log files and changes the mode of sockets, and follows symlinks for both. The proxy's user can create symlinks in
-// ProxyDir, and could thus make nginx -t modify this user's files. Checking for symlinks first would leave a race.
+// ProxyDir, and could thus make nginx -t modify the files of this process's user. Checking for symlinks first would not be enough, because
+// one could be created right after the check.
 func (p *Proxy) isolatedCopy(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

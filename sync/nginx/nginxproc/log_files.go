@@ -7,9 +7,11 @@ import (
 	"syscall"
 )
 
-// makeLogsGroupWritable lets the proxy write the log files that nginx -t has just created in dir. nginx creates a missing log with mode
-// 0644, and nginx -t runs as the daemon's user, so the proxy's user could not open it. The setgid bit of the folder gives a new file the
-// proxy's group, so mode 0660 is enough. Folders without that bit, and files of other users, are left alone.
+// makeLogsGroupWritable lets the proxy write to the log files that nginx -t has just created in dir.
+//
+// nginx -t runs as the daemon's user, and creates a missing log file with mode 0644. The proxy runs as another user, and so could not write
+// to that file. The setgid bit of the folder has given the file the proxy's group, so it is enough to change the mode to 0660. Folders
+// without that bit, and files of other users, are left alone.
 func makeLogsGroupWritable(dir string) error {
 	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwnedByCurrentUser(info) {
 		return nil // the folder was not set up by headgate's installation package
@@ -18,7 +20,7 @@ func makeLogsGroupWritable(dir string) error {
 	if err != nil {
 		return err
 	}
-	root, err := os.OpenRoot(dir)
+	root, err := os.OpenRoot(dir) // keeps Chmod from following a symbolic link out of the folder
 	if err != nil {
 		return err
 	}

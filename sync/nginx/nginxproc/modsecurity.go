@@ -19,7 +19,8 @@ func (s Search) optionalModule(info buildInfo, name string) string {
 }
 
 // coreRules returns glob patterns for the files of the OWASP Core Rule Set (Debian's package modsecurity-crs), joined by ":".
-// It returns "" if a required file is missing. The package lists its files in owasp-crs.load, but only Apache can read that syntax.
+// It returns "" if a required file is missing. The patterns are spelled out here, because the package's own list, owasp-crs.load, is in a
+// syntax that only Apache can read.
 func (s Search) coreRules() string {
 	var found []string
 	for _, file := range []struct {

@@ -35,14 +35,14 @@ func (p *Proxy) signalReload(master process) error {
 	return nil
 }
 
-// DrainingGenerations estimates how many previous configurations still have workers. It also returns the limit.
+// DrainingGenerations estimates how many previous configurations still have workers. limit is maxDrainingGenerations.
 func (p *Proxy) DrainingGenerations() (count, limit int) {
 	draining, activeCount := classifyWorkers(children(p.Condition().MasterPID))
 	// Each generation is assumed to have as many workers as the active one. The division rounds up.
 	return (len(draining) + activeCount - 1) / activeCount, maxDrainingGenerations
 }
 
-// surplusWorkers lists the old workers that exceed the limit after the next reload.
+// surplusWorkers returns the oldest draining workers, as many as would exceed maxDrainingGenerations after the next reload.
 func surplusWorkers(workers []process) []process {
 	draining, activeCount := classifyWorkers(workers)
 	// Assume that each generation has as many workers as the active generation, although some of its workers may have exited.

@@ -52,7 +52,7 @@ func (h Holder) String() string {
 	return name + " (" + strings.Join(details, ", ") + ")"
 }
 
-// Remedy is the command that frees the address.
+// Remedy returns the command that frees the address, or a hint on how to find the process.
 func (h Holder) Remedy() string {
 	switch {
 	// Never suggest disabling user@UID.service, because that unit runs all of a user's own services.
@@ -73,6 +73,7 @@ type TakenAddress struct {
 
 // String says who has the address and how to free it.
 func (t TakenAddress) String() string {
+	// For UDP, the hint in Remedy needs the option -u of ss in place of -t.
 	if t.UDP {
 		return "UDP port " + t.Address + " is taken by " + t.By.String() + ": free it (" +
 			strings.Replace(t.By.Remedy(), "ss -ltnp", "ss -lunp", 1) + ")"
@@ -125,7 +126,7 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 		return true
 	}
 	if h.PID == 0 {
-		// The process is hidden. If its unit is known, it is not nginx's unit, as tested above. Otherwise the holder is unknown.
+		// The process is hidden from this user. If its unit is known, it is another unit than nginx's. Otherwise the holder is unknown.
 		return h.Unit == ""
 	}
 	holderProcess, ok := inspectProcess(h.PID)
@@ -147,7 +148,7 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 
 // controlInodes returns the inodes of the proxy's control socket, the Unix socket on which nginx serves the daemon.
 func (p *Proxy) controlInodes() []uint64 {
-	controlSocket := p.cfg.Sockets[0]
+	controlSocket := p.cfg.Sockets[0] // the control socket is always listed first
 	inodes, err := hostprocess.UnixListeners(controlSocket)
 	if err != nil {
 		return nil
@@ -192,7 +193,7 @@ type listeningSocket struct {
 	v6Only  bool // IPV6_V6ONLY
 	inode   uint32
 	uid     uint32
-	cgroup  uint64 // 0: not reported (Linux before 5.9)
+	cgroup  uint64 // the ID of the socket's cgroup, or 0 on Linux before 5.9, which does not report it
 }
 
 // conflictsWith reports whether the socket prevents nginx from binding the address (ip(7), ipv6(7)). It ignores SO_REUSEPORT.
@@ -214,8 +215,8 @@ func (l listeningSocket) conflictsWith(a listenAddress) bool {
 const (
 	diagRequestSize  = 56 // sizeof(struct inet_diag_req_v2)
 	diagResponseSize = 72 // sizeof(struct inet_diag_msg), which is followed by attributes
-	diagOnly6        = 11 // INET_DIAG_SKV6ONLY
-	diagCgroup       = 21 // INET_DIAG_CGROUP_ID
+	diagAttrV6Only   = 11 // INET_DIAG_SKV6ONLY
+	diagAttrCgroup   = 21 // INET_DIAG_CGROUP_ID
 	stateListen      = 10 // TCP_LISTEN
 	stateClose       = 7  // TCP_CLOSE, the state of an unconnected UDP socket
 )
@@ -304,9 +305,9 @@ func parseListener(b []byte) (listeningSocket, bool) {
 	}
 	for _, a := range attributes {
 		switch {
-		case a.Attr.Type == diagOnly6 && len(a.Value) >= 1:
+		case a.Attr.Type == diagAttrV6Only && len(a.Value) >= 1:
 			l.v6Only = a.Value[0] != 0
-		case a.Attr.Type == diagCgroup && len(a.Value) >= 8:
+		case a.Attr.Type == diagAttrCgroup && len(a.Value) >= 8:
 			l.cgroup = binary.NativeEndian.Uint64(a.Value)
 		}
 	}
@@ -349,6 +350,7 @@ func openedBy(inode uint32) int {
 	return 0
 }
 
+// unitOf returns the systemd unit of a process, or "" if it is unknown.
 func unitOf(pid int) string {
 	for _, cgroup := range hostprocess.ByPID(pid).Cgroups() {
 		if unit := unitOfCgroup(cgroup); unit != "" {

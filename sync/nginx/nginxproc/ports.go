@@ -15,18 +15,21 @@ import (
 func (*Proxy) Free(addr netip.AddrPort) bool { return tryBind(addr) == nil }
 
 // Unavailable returns a message that says why nginx cannot listen on a TCP address. The message is empty if the address is free, or if
-// nginx already listens on it. supervised is true if another systemd unit has the address, and so will bind it again after a restart.
-func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, supervised bool) {
+// nginx already listens on it.
+//
+// heldByService is true if the address belongs to a process in another systemd unit, which will want the address again after a restart.
+func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, heldByService bool) {
 	reason, _ = p.examinePort(addr)
 	if reason == "" {
 		return "", false
 	}
-	// Check a second time. An nginx worker whose master has died looks like another program if it closes its sockets during the check.
+	// Check a second time, to rule out a race. A worker of our own nginx may still hold the port after its master has died. If that worker
+	// closes its sockets during the first check, it cannot be identified, and looks like another program.
 	return p.examinePort(addr)
 }
 
 // examinePort makes one check for Unavailable, and has the same results.
-func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool) {
+func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByService bool) {
 	err := tryBind(addr)
 	switch {
 	case err == nil:
@@ -42,13 +45,13 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 	conf, _ := os.ReadFile(p.cfg.Conf) // if it is missing, nginx has no sockets
 	configured := parseListenAddresses(conf)
 	sockets, err := listListeningSockets()
-	// If the sockets cannot be listed, assume that nginx has the addresses in its configuration.
+	// If the sockets cannot be listed but nginx.conf has the address, assume that nginx is the process that listens on it.
 	if err != nil && slices.Contains(configured, listenAddress{AddrPort: addr}) {
 		return "", false
 	}
 	i := slices.IndexFunc(sockets, func(s listeningSocket) bool { return s.conflictsWith(listenAddress{AddrPort: addr}) })
 	if i < 0 {
-		return describeConflict(addr, Holder{}) // the program is unknown
+		return describeConflict(addr, Holder{}) // no socket was found; an empty Holder stands for an unknown process
 	}
 	heldAddress := sockets[i].address
 	holder := sockets[i].holder() // the process that has the socket open
@@ -67,7 +70,7 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 // InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns
 // a message that names it. It ignores loopback sockets, because loopback traffic is not forwarded. It also ignores headgate's own
 // processes, which give up the port.
-func (p *Proxy) InUse(addr netip.AddrPort) (reason string, supervised bool) {
+func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByService bool) {
 	if tryBind(addr) == nil {
 		return "", false
 	}
@@ -96,12 +99,13 @@ func (h Holder) mayBeStreamProcess() bool {
 }
 
 // describeConflict returns the results of Unavailable for an address on which another process, the holder, listens.
-func describeConflict(addr netip.AddrPort, holder Holder) (reason string, supervised bool) {
-	supervised = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
-	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), supervised
+func describeConflict(addr netip.AddrPort, holder Holder) (reason string, heldByService bool) {
+	heldByService = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), heldByService
 }
 
-// tryBind binds the address with the same socket options as nginx, and closes it again. It does not call listen, so it neither
+// tryBind binds a socket to the address, with the same socket options as nginx, and closes the socket again. It does not call listen, so it
+// neither
 // receives connections nor blocks another program.
 func tryBind(addr netip.AddrPort) error {
 	family := unix.AF_INET6

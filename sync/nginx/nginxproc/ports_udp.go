@@ -17,11 +17,13 @@ type UDPSocket struct {
 // UDPInUse finds port conflicts for the UDP addresses that headgate wants to forward to Services. It maps each conflicting address to
 // the other program's socket. If several sockets conflict, it prefers a socket that is bound to the wildcard address.
 //
-// It asks the kernel instead of trying to bind, because a bound socket would steal packets.
-// Only one goroutine may call it, at most once a second.
+// It asks the kernel for a list of sockets instead of trying to bind, because a bound socket would steal packets.
+//
+// Only one goroutine may call it, because it keeps a cache in p.udpHolders without a lock. Call it at most once a second.
 func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	// If the sockets cannot be listed, report no conflicts.
 	sockets, _ := querySockets(diagRequest{family: unix.AF_INET, udp: true}, diagRequest{family: unix.AF_INET6, udp: true})
+	// Sort the sockets, so that the same socket is reported each time if several conflict.
 	slices.SortFunc(sockets, func(a, b listeningSocket) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode))
 	})
@@ -34,13 +36,13 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 		}
 	}
 	found := map[netip.AddrPort]UDPSocket{}
-	holders := map[uint32]*Holder{} // by socket inode; becomes the cache for the next call
+	holders := map[uint32]*Holder{} // by socket inode, with nil for headgate's own sockets; becomes the cache for the next call
 	for _, a := range wanted {
 		for _, s := range byPort[a.Port()] {
 			if !s.conflictsWith(listenAddress{AddrPort: a, udp: true}) {
 				continue
 			}
-			// Replace an earlier match only if that gets us from a specific address to a wildcard.
+			// If a conflicting socket has already been found, replace it only if it is bound to a specific address and s to the wildcard.
 			earlier, hasEarlier := found[a]
 			isBetter := s.address.Addr().IsUnspecified() && !earlier.Address.Addr().IsUnspecified()
 			if hasEarlier && !isBetter {

@@ -48,7 +48,8 @@ func inspectProcess(pid int) (process, bool) {
 	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, forkedOnly: forkedOnly}, true
 }
 
-// inspectMaster is like inspect, but returns false early if the process does not have the title of an nginx master.
+// inspectMaster is like inspectProcess, but also returns false if the process does not have the title of an nginx master. It checks the
+// title first, which saves reading the process's status.
 func inspectMaster(pid int) (process, bool) {
 	if title, _ := hostprocess.ByPID(pid).CommandLine(); !strings.HasPrefix(title, masterTitle) {
 		return process{}, false
@@ -74,7 +75,7 @@ func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle
 
 // isMasterFor reports whether p is a master that was started with the given configuration file.
 func (p process) isMasterFor(confPath string) bool {
-	return p.isMaster() && strings.Contains(p.title+" ", " -c "+confPath+" ")
+	return p.isMaster() && strings.Contains(p.title+" ", " -c "+confPath+" ") // the spaces ensure that the whole path matches
 }
 
 // binaryPath returns the path with which a master was started.
@@ -108,7 +109,7 @@ func (p process) kill(ctx context.Context, maxWait time.Duration) error {
 	return nil
 }
 
-// wait blocks until p has exited or become a zombie, or until ctx ends.
+// wait blocks until p has exited or become a zombie, or until ctx ends. It uses a pidfd, and falls back to polling if that fails.
 func (p process) wait(ctx context.Context) error {
 	fd, err := unix.PidfdOpen(p.pid, unix.PIDFD_NONBLOCK)
 	if err != nil {

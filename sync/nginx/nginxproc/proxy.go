@@ -75,11 +75,11 @@ type Config struct {
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
-	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. Using the command line lets nginx -t
-	// use another PID file, so that users without write access to the real file can test a configuration.
+	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. With the command line, nginx -t can be
+	// given another PID file, so that a user who cannot write the real file can still test a configuration.
 	PIDFile string
-	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user. nginx -t then avoids the
-	// folder, because it would follow that user's symlinks with this process's rights.
+	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user. nginx -t then keeps its files
+	// out of that folder. Otherwise nginx's user could plant a symlink there, which nginx -t would follow with the rights of this process.
 	ProxyDir string
 	// BeforeTest runs before each nginx -t, and so before each reload. It may be nil.
 	BeforeTest func() error
@@ -103,13 +103,13 @@ type Observer interface {
 // ErrNotRunning reports that the configuration was written, but no nginx runs in external mode.
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
-// ErrSocketGone means that the file of the control socket was deleted while an external nginx is running.
-// Only a restart recreates the file, because a reload reuses the existing sockets. The text is only the remedy, because
-// findUsableMaster puts the description in front of it.
+// ErrSocketGone means that the file of the control socket was deleted while an external nginx is running. Only a restart recreates the
+// file, because a reload reuses the existing sockets.
+//
+// The error's text has only the remedy. findUsableMaster wraps the error, and puts the description of the problem in front.
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
-// Proxy is the local nginx. Its methods are safe for concurrent use; Apply, Test, Resume and a
-// restart by Run happen one after the other.
+// Proxy is the local nginx. Its methods are safe for concurrent use. Apply, Test, Resume and a restart by Run never overlap.
 type Proxy struct {
 	cfg     Config
 	changed chan struct{} // capacity 1; signals that a master has started or exited
@@ -125,7 +125,7 @@ type Proxy struct {
 	child            *os.Process        // the master, if this process started it
 	oldMasters       []*os.Process      // child processes that an upgrade has replaced and that are not yet reaped
 	unwatch          context.CancelFunc // interrupts Run's wait for the current master; nil until Run starts
-	pendingCondition Condition          // working copy that publishCondition stores in condition
+	pendingCondition Condition          // the next value of condition, which publishCondition makes visible
 	leftoversRemoved bool               // the leftovers of a killed process were removed
 }
 
@@ -148,7 +148,7 @@ func New(cfg Config) *Proxy {
 	return p
 }
 
-// Changed receives when a master was found dead, or was started or adopted.
+// Changed returns a channel that receives a value when a master has exited, or was started or adopted.
 func (p *Proxy) Changed() <-chan struct{} { return p.changed }
 
 // Condition is the state of the nginx master process.
@@ -164,7 +164,8 @@ type Condition struct {
 // Condition returns the state of the process. It never blocks.
 func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
-// HasEnded reports whether a managed master with this PID no longer runs. Its workers may still serve, and report that PID.
+// HasEnded reports whether a managed master with this PID no longer runs. The PID may come from the control socket, because the workers of
+// a dead master keep serving, and keep reporting its PID.
 func (p *Proxy) HasEnded(masterPID int) bool {
 	if p.cfg.Mode != Managed || masterPID <= 0 {
 		return false
@@ -197,7 +198,7 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	switch {
 	case running:
 		return true, nil
-	case errors.Is(err, ErrSocketGone): // Apply reports this error
+	case errors.Is(err, ErrSocketGone): // not an error here, because the next Apply reports it
 		return false, nil
 	case err != nil:
 		return false, err
@@ -210,7 +211,7 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 		}
 		return false, fmt.Errorf("look for the last good configuration: %w", err)
 	}
-	if err := p.start(ctx, anyGeneration); err != nil {
+	if err := p.start(ctx, anyGeneration); err != nil { // anyGeneration: wait for a worker with whichever configuration is on disk
 		return false, err
 	}
 	return true, nil
@@ -251,7 +252,7 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	}
 	switch {
 	case running:
-		// Only the newly added listen addresses can conflict with other programs.
+		// reload checks the given addresses for conflicts with other programs. Only the newly added listen addresses can have one.
 		err = p.reload(ctx, c.Generation, addedAddresses(c.Text, previousConf))
 	case p.cfg.Mode == Managed:
 		err = p.start(ctx, c.Generation)
@@ -267,8 +268,8 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	return errors.Join(err, p.rollBack(rollbackCtx))
 }
 
-// Reload has nginx replace its workers without a change of the configuration, and does not wait for that. The old workers close idle
-// connections, and the others after their requests. It returns ErrNotRunning if there is no master.
+// Reload makes nginx replace its workers without a change of the configuration, and does not wait for that. The old workers close their
+// idle connections at once, and their busy connections when the requests have ended. It returns ErrNotRunning if there is no master.
 func (p *Proxy) Reload(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -293,7 +294,7 @@ func (p *Proxy) rollBack(ctx context.Context) error {
 		return err
 	}
 	if p.master.alive() {
-		// The master has dropped the new configuration, or runs it with broken workers. A reload fixes both.
+		// The master has either rejected the new configuration, or runs it with broken workers. A reload of the restored file fixes both.
 		return p.triggerReload(ctx)
 	}
 	if p.cfg.Mode == Managed {
@@ -393,6 +394,7 @@ func (p *Proxy) masterByOpenSocket() (process, bool) {
 	return process{}, false
 }
 
+// isOwnMaster reports whether a process can be the master of this proxy.
 func (p *Proxy) isOwnMaster(master process) bool {
 	if p.cfg.Mode == Managed {
 		return master.isMasterFor(p.cfg.Conf)
@@ -413,7 +415,7 @@ func (p *Proxy) setMaster(master process, child *os.Process) {
 // forgetMaster clears the record of a master that has exited, and reaps it if it was a child of this process.
 func (p *Proxy) forgetMaster() {
 	if p.child != nil {
-		_, _ = p.child.Wait() // its error log says how it ended
+		_, _ = p.child.Wait() // the exit status is not needed, because nginx's error log says how the master ended
 	}
 	p.master = process{}
 	p.child = nil
@@ -433,7 +435,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 			cancel()
 			continue
 		}
-		// supervise returns nil when the master has exited.
+		// supervise waits for the master to exit, and then returns nil. It returns an error if watchCtx is cancelled first.
 		err := p.supervise(watchCtx, master)
 		cancel()
 		if err != nil {
@@ -458,7 +460,7 @@ func (p *Proxy) beginWatch(ctx context.Context) (process, context.Context, conte
 func (p *Proxy) handleExit(master process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.master == master { // otherwise it has been replaced, and that was logged
+	if p.master == master { // otherwise another goroutine has already noticed the exit or replaced the master, and has logged that
 		p.cfg.Log.Error("proxy master ended", "pid", master.pid)
 		p.forgetMaster()
 	}
@@ -518,7 +520,8 @@ func (p *Proxy) filesToRemoveOnStop() []string {
 	return append([]string{p.candidatePath(), p.lastGoodPath()}, p.cfg.Sockets...)
 }
 
-// arguments returns nginx's command-line arguments. Without -e, OpenResty logs an alert that it cannot open logs/error.log.
+// arguments returns nginx's command-line arguments. "-e stderr" sets the error log for the time before nginx.conf is read. Without it,
+// OpenResty logs an alert that it cannot open logs/error.log.
 func (p *Proxy) arguments(conf string, extra ...string) []string {
 	return append([]string{"-e", "stderr", "-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, extra...)
 }

@@ -8,6 +8,7 @@ import (
 // CheckUpgradable checks whether the running nginx can be upgraded in place. It returns ErrNotRunning if there is no master, and
 // another error if the master was not started from the configured binary.
 func (p *Proxy) CheckUpgradable() error {
+	// Look for a master in the PID file, and in this process's own record of nginx's state.
 	if _, found := p.masterByPIDFile(); !found && p.Condition().MasterPID == 0 {
 		return ErrNotRunning
 	}
@@ -24,12 +25,13 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	oldChild := p.child // the current master, or nil if this process has not started it
 	inherited := inheritedSockets{workers: children(p.master.pid), master: p.master}
 	defer inherited.close()
-	addressesToSkip := map[string]bool{}
+	addressesToSkip := map[string]bool{} // empty, so that all listening sockets of the old master are copied
 	if err := inherited.copyFrom(p.master, addressesToSkip); err != nil {
 		return fmt.Errorf("pass the listening sockets to the new nginx: %w", err)
 	}
-	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage. The empty
-	// argument means that no particular configuration ID is awaited, because the configuration has not changed.
+	// startWith starts the new master, and then stops the old one. It must finish even if the daemon is being stopped, because aborting after
+	// the old workers have exited would cause an outage. Its second argument is the ID of a configuration to wait for. It is empty, because
+	// the configuration has not changed.
 	if err := p.startWith(context.WithoutCancel(ctx), "", inherited); err != nil {
 		return err
 	}
@@ -40,9 +42,9 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	return nil
 }
 
-// killPreviousMaster kills a master that is left from an earlier upgrade, for example because of an open WebSocket.
-// That master is the parent of the current master, and nginx ignores USR2 while its parent lives. The old workers keep their
-// connections, and exit by themselves.
+// killPreviousMaster kills a master that is left from an earlier upgrade, for example because one of its workers still has an open
+// WebSocket. The previous master is the parent of the current master, and nginx ignores USR2 as long as its parent master lives. The
+// previous master's workers keep their connections, and exit by themselves.
 func (p *Proxy) killPreviousMaster(ctx context.Context, current process) error {
 	parent, ok := inspectMaster(current.parent)
 	if !ok || !parent.isMasterFor(p.cfg.Conf) {

@@ -56,7 +56,7 @@ func (p *Proxy) newReloadError(operation string, diagnosis *failureDiagnosis, ca
 	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(diagnosis.addressesToBind), Cause: cause}
 	for _, address := range parseBindFailures(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t TakenAddress) bool { return t.Address == address }) {
-			e.Taken = append(e.Taken, TakenAddress{Address: address}) // the conflicting process has since released the address
+			e.Taken = append(e.Taken, TakenAddress{Address: address}) // only the log has this conflict, so the other process is unknown
 		}
 	}
 	return e
@@ -127,7 +127,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 	return p.startWith(ctx, generation, inherited)
 }
 
-// startWith is like start, but gets the listening sockets to inherit, which may be none.
+// startWith is like start, but the caller passes the listening sockets to inherit. There may be none.
 func (p *Proxy) startWith(ctx context.Context, generation string, inherited inheritedSockets) error {
 	if inherited.isEmpty() {
 		if err := p.cleanUpBeforeStart(ctx); err != nil {
@@ -149,7 +149,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start nginx: %w", err)
 	}
-	inherited.close() // if nginx exited, open copies would make new connections hang
+	inherited.close() // close our copies; if nginx exited, they would keep the ports open, and new connections would hang
 	pid := cmd.Process.Pid
 	master, ok := inspectProcess(pid) // reads /proc
 	if !ok {
@@ -180,15 +180,15 @@ func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master proces
 		_, _ = child.Wait() // the error log has the cause
 		return nil
 	}
-	// Signal the whole process group. It contains only nginx's processes, because the master has its own session.
+	// The negative PID signals the whole process group. It contains only nginx's processes, because the master has its own session.
 	err := unix.Kill(-master.pid, unix.SIGTERM)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	if waitErr := master.wait(ctx); waitErr != nil {
 		err = errors.Join(err, unix.Kill(-master.pid, unix.SIGKILL))
 	}
-	_, _ = child.Wait() // the error log has the cause
-	if errors.Is(err, unix.ESRCH) {
+	_, _ = child.Wait()             // the error log has the cause
+	if errors.Is(err, unix.ESRCH) { // the processes had already exited
 		err = nil
 	}
 	return err
@@ -198,8 +198,8 @@ func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master proces
 // (ngx_open_listening_sockets).
 const bindTimeout = 3 * time.Second
 
-// awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another
-// program holds an address, or when the master ends.
+// awaitState polls the state that nginx reports on its control socket, until done returns true. It fails if the wait times out, if nginx
+// logs that it has given up, if another program holds one of nginx's addresses, or if the master exits.
 func (p *Proxy) awaitState(ctx context.Context, diagnosis *failureDiagnosis, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
@@ -270,7 +270,7 @@ func removeDeadSocket(ctx context.Context, path string) error {
 	return statefile.Remove(path)
 }
 
-// stop ends the master, by force if necessary, and removes its files.
+// stop stops nginx, by force if necessary, and removes its sockets and the spare copies of nginx.conf.
 func (p *Proxy) stop(ctx context.Context) error {
 	errs := []error{p.stopProcesses(ctx)}
 	for _, f := range p.filesToRemoveOnStop() {
@@ -282,7 +282,7 @@ func (p *Proxy) stop(ctx context.Context) error {
 // stopProcesses ends every master and every orphaned worker.
 func (p *Proxy) stopProcesses(ctx context.Context) error {
 	var errs []error
-	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
+	// During a binary upgrade there are two masters. The old master resumes when the new one is gone, so it must be stopped too.
 	const maxMasters = 2
 	for range maxMasters {
 		if found := p.findMaster(ctx); !found { // findMaster sets p.master.
@@ -323,8 +323,8 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 
 // failureDiagnosis holds what is needed to explain a failed start or reload: where nginx's new log lines begin, and which ports it needs.
 type failureDiagnosis struct {
-	paths   []string
-	offsets []int64 // the size of each file in paths when prepareDiagnosis was called
+	paths   []string // nginx's log files
+	offsets []int64  // the size of each file in paths when prepareDiagnosis was called
 	// addressesToBind lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file
 	// to read if systemd runs nginx.
 	addressesToBind []listenAddress
@@ -342,7 +342,7 @@ func (p *Proxy) configuredAddresses() []listenAddress {
 // prepareDiagnosis records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
 // operation, so that newLogLines returns only the lines of that operation.
 func (p *Proxy) prepareDiagnosis(binds []listenAddress) *failureDiagnosis {
-	t := &failureDiagnosis{addressesToBind: binds}
+	diagnosis := &failureDiagnosis{addressesToBind: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
 		if path == "" {
 			continue
@@ -351,10 +351,10 @@ func (p *Proxy) prepareDiagnosis(binds []listenAddress) *failureDiagnosis {
 		if info, err := os.Stat(path); err == nil {
 			size = info.Size()
 		}
-		t.paths = append(t.paths, path)
-		t.offsets = append(t.offsets, size)
+		diagnosis.paths = append(diagnosis.paths, path)
+		diagnosis.offsets = append(diagnosis.offsets, size)
 	}
-	return t
+	return diagnosis
 }
 
 // newLogLines returns the new lines of all logs, joined by " | ".

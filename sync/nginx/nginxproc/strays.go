@@ -26,7 +26,7 @@ const (
 // supervise waits until the master exits or ctx ends. In managed mode, where the daemon runs nginx, it stops strays meanwhile.
 func (p *Proxy) supervise(ctx context.Context, master process) error {
 	if p.cfg.Mode != Managed {
-		return master.wait(ctx) // systemd runs nginx, and Launch stops orphans at the unit's next start
+		return master.wait(ctx) // systemd runs nginx, and the unit's start command stops any orphans
 	}
 	backoff := retry.Backoff{Initial: initialSweepInterval, Max: maxSweepInterval}
 	for period := backoff.Initial; ; period = backoff.Next(period) {
@@ -42,8 +42,8 @@ func (p *Proxy) supervise(ctx context.Context, master process) error {
 	}
 }
 
-// stopStrays stops orphans and any second master. They would accept requests, but miss the route updates that the daemon pushes.
-// They are left behind if the daemon dies while it replaces a master.
+// stopStrays stops orphans and any second master. These processes are left behind if the daemon dies while it replaces a master. They would
+// accept requests, but miss the route updates that the daemon pushes.
 func (p *Proxy) stopStrays(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -68,8 +68,8 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 		}
 	}
 	orphans, err := p.findOrphans()
-	// If the current master is dying right now, its workers must keep serving. They already look like orphans, because a dying process
-	// loses its title before its children are reparented.
+	// If the current master is dying right now, its workers must keep serving. They already look like orphans, because a dying process loses
+	// its title, and so no longer counts as a master. But they still have it as their parent, so leave those out.
 	orphans = slices.DeleteFunc(orphans, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
 		return err
@@ -81,7 +81,7 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 
 // findOrphans lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
 func (p *Proxy) findOrphans() ([]process, error) {
-	all, err := socketHolders(p.cfg.Sockets[0])
+	all, err := socketHolders(p.cfg.Sockets[0]) // the nginx processes that have the control socket open
 	orphans := slices.DeleteFunc(all, func(holder process) bool {
 		parent, ok := inspectProcess(holder.parent)
 		hasMaster := ok && parent.isMaster()
@@ -133,8 +133,8 @@ func (p *Proxy) stopOrphansIf(ctx context.Context, matches func(process) bool) e
 	return err
 }
 
-// stopOrphanedCacheManagers stops the cache manager and loader processes of a dead master. They would run forever, and delete cache
-// files of the next master. They hold no sockets, so they are recognised by their working directory.
+// stopOrphanedCacheManagers stops the cache manager and cache loader of a dead master. Otherwise they would run forever, and delete cache
+// files of the next master. They hold no sockets, so they are recognised by their working directory, which is nginx's prefix.
 func (p *Proxy) stopOrphanedCacheManagers() {
 	prefixDir, _ := os.Stat(p.cfg.Prefix) // if this call or the next fails, no process matches
 	all, _ := hostprocess.Host.All()

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// swapPrefix is the name prefix of the scratch folders that replaceFolder creates.
-const swapPrefix = ".aside-"
+// scratchPrefix is the name prefix of the scratch folders that replaceFolder creates.
+const scratchPrefix = ".aside-"
 
 // EnsureOwnedFolders creates dir, the parent of nginx's temporary folders. It replaces each subfolder that belongs to another user,
 // and returns their names. Call it as nginx's user. It is safe while nginx is running.
@@ -35,7 +35,7 @@ func EnsureOwnedFolders(dir string) (repaired []string, err error) {
 	return repaired, nil
 }
 
-// EntriesNotOwnedBy lists the entries of dir that do not belong to uid.
+// EntriesNotOwnedBy lists the entries of dir that do not belong to uid. It leaves out the scratch folders of replaceFolder.
 func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -48,7 +48,7 @@ func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 		if err != nil {
 			continue
 		}
-		isScratch := strings.HasPrefix(e.Name(), swapPrefix)
+		isScratch := strings.HasPrefix(e.Name(), scratchPrefix)
 		if int(stat.Uid) != uid && !isScratch {
 			names = append(names, e.Name())
 		}
@@ -58,7 +58,7 @@ func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 
 // replaceFolder replaces another user's folder with an empty folder of the current user. Its mode is 0700, as if nginx had created it.
 func replaceFolder(dir, name string) error {
-	scratch, err := os.MkdirTemp(dir, swapPrefix)
+	scratch, err := os.MkdirTemp(dir, scratchPrefix)
 	if err != nil {
 		return fmt.Errorf("make a folder for temporary files: %w", err)
 	}
@@ -71,12 +71,12 @@ func replaceFolder(dir, name string) error {
 		if err == nil {
 			err = os.Rename(scratch, path)
 		}
-		scratch = old
+		scratch = old // as after the atomic swap, scratch names the old folder
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("replace %s, which belongs to another user: %w", path, err), os.Remove(scratch))
 	}
-	// The scratch path now has the old folder. Files that this user may not delete are harmless, and disappear at the next boot.
+	// The other user's folder is at the scratch path. Files in it that this user may not delete are harmless, and disappear at the next boot.
 	_ = os.RemoveAll(scratch)
 	return nil
 }

@@ -21,7 +21,8 @@ import (
 // Each command is a short-lived process that runs as nginx's user or as root. nginx daemonizes ("daemon on"), so the commands need
 // Config.PIDFile to find it.
 
-// Install tests c and writes it to nginx.conf, without a reload. If nginx rejects c, it returns a *ConfError and keeps the old file.
+// Install tests c and writes it to nginx.conf, without a reload. It first writes c to a temporary file, the "candidate", and runs nginx -t
+// on that. If nginx rejects c, it returns a *ConfError and keeps the old nginx.conf.
 func (p *Proxy) Install(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,8 +42,8 @@ func (p *Proxy) Check(ctx context.Context) error {
 	return p.runConfigTest(ctx, p.cfg.Conf)
 }
 
-// RemoveDeadSockets removes the socket files on which no process listens. A socket may still be in use by the workers of a dead master.
-// It then stays, so that the next master can inherit it.
+// RemoveDeadSockets removes the Unix socket files on which no process listens. If the workers of a dead master still listen on a socket,
+// its file stays, so that the next master can inherit the socket.
 func (p *Proxy) RemoveDeadSockets(ctx context.Context) error {
 	var errs []error
 	for _, s := range p.cfg.Sockets {
@@ -55,7 +56,7 @@ func (p *Proxy) RemoveDeadSockets(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// ErrRunning reports that there is a master already.
+// ErrRunning reports that a master is already running.
 var ErrRunning = errors.New("nginx runs already")
 
 // Launch starts nginx in the background, and returns once a new worker responds on the control socket. If the workers of a dead master
@@ -78,8 +79,8 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
-	// nginx logs to standard error here, so a failure cannot quote a log file. With the listen addresses, it can still name a port
-	// that another program occupies.
+	// diagnosis holds what newReloadError needs to explain a failure. nginx logs to standard error here, so there is no log file to quote. But
+	// with the listen addresses, the error can name a port that another program occupies.
 	diagnosis := &failureDiagnosis{addressesToBind: p.configuredAddresses()}
 	knownMaster, err := p.startDetached(ctx, &inherited)
 	if err != nil {
@@ -96,7 +97,8 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := p.stopOrphansIf(ctx, isOldWorker); err != nil {
 		return err
 	}
-	// A generation is a version of nginx.conf. Here, a worker with any version will do.
+	// luapush.State is what nginx reports on the control socket. A generation is a version of nginx.conf, and a worker of any generation will
+	// do.
 	isReady := func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, anyGeneration) }
 	if err := p.awaitState(ctx, diagnosis, isReady, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
@@ -140,8 +142,8 @@ func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) 
 	return master, nil
 }
 
-// awaitLaunch waits until the master in the PID file has an active worker. knownMaster is the result of startDetached: the master if its
-// PID is already known, so that an early exit is noticed, and otherwise the zero process.
+// awaitLaunch waits until the master in the PID file has an active worker. knownMaster is the result of startDetached. If it is not the
+// zero process, awaitLaunch fails as soon as that process exits.
 func (p *Proxy) awaitLaunch(ctx context.Context, knownMaster process) (process, error) {
 	var master process
 	var exitErr error
@@ -221,8 +223,8 @@ func (p *Proxy) KillMaster(ctx context.Context) error {
 }
 
 // Upgrade switches the running nginx to the binary and modules on disk, without refusing a connection
-// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state
-// log, which is their copy on disk. The old master exits when its last connection closes.
+// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state log on
+// disk. The old master exits when its last connection closes.
 //
 // Upgrade returns as soon as the new master is the only one that accepts connections.
 // stillDraining reports whether the old master still has open connections.
@@ -251,7 +253,7 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	}
 	newMaster, err := p.awaitNewMaster(ctx, oldMaster)
 	if err != nil {
-		return false, p.newReloadError("upgrade", &failureDiagnosis{}, err)
+		return false, p.newReloadError("upgrade", &failureDiagnosis{}, err) // an upgrade has no log file to quote, and binds no new ports
 	}
 	if err := p.completeUpgrade(ctx, oldMaster, newMaster); err != nil {
 		return false, err
@@ -271,6 +273,7 @@ const oldMasterExitWait = time.Second
 func (p *Proxy) awaitNewMaster(ctx context.Context, oldMaster process) (process, error) {
 	var newMaster process
 	oldMasterExited := false
+	// As in awaitLaunch, pollMaster calls the function until it returns true or the timeout has passed.
 	err := p.pollMaster(ctx, oldMaster, 5*time.Millisecond, func() bool {
 		master, ok := p.masterByPIDFile()
 		if ok && !master.same(oldMaster) && hasActiveWorker(master) {

@@ -16,15 +16,19 @@ import (
 	"headgate/internal/statefile"
 )
 
-// The state log stores nginx's configuration objects in two kinds of records. A "body" is the JSON of an object, under its hash. A
-// "pointer" maps the object's name, such as "host/shop.example", to that hash. Each update appends new records, so earlier ones become
-// obsolete. A compaction rewrites the file with only the live records, whose size is l.liveSize.
+// The state log is an append-only file of all pushes that were sent to nginx, from which a restarted proxy loads its configuration. It has
+// two main kinds of records:
+//   - A "body" is the JSON of an object, stored under its hash.
+//   - A "pointer" maps the object's name, such as "host/shop.example", to that hash.
+//
+// Each push appends new records, so earlier records become obsolete. A compaction rewrites the file with only the records that are still in
+// use. Their total size is l.liveSize.
 
 // syncPeriod is the minimum time between two fsyncs, and between two attempts to recover from a write error.
 const syncPeriod = time.Second
 
-// Run does the background work of the state log, the append-only file of all updates ("pushes") that were sent to nginx.
-// After an append, it fsyncs or compacts the file, at most once a second. When ctx ends, it does so once more and returns nil.
+// Run does the background work of the state log. After an append, it fsyncs or compacts the file, at most once a second. When ctx ends, it
+// does so once more and returns nil.
 func (l *Log) Run(ctx context.Context) error {
 	for {
 		select {
@@ -70,7 +74,7 @@ func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.appendingSuspended && l.hasOwnPushes: // this process has pushes that the file lacks
+	case l.appendingSuspended && l.hasOwnPushes: // this process has pushed changes that the file lacks
 		return dueCompaction
 	case l.appendingSuspended:
 		// This process has pushed nothing, so leave the file alone. It may be the proxy's only copy of the state, or another process may be
@@ -145,7 +149,7 @@ type stateSnapshot struct {
 	revision uint64
 	pointers map[string]string       // object name → hash of its body
 	bodies   map[string]bodyLocation // hash → location of the object's JSON body
-	file     *os.File
+	file     *os.File                // the old log, from which the bodies are read
 }
 
 // beginCompaction takes a snapshot, and starts collecting later pushes in l.pendingPushes.
@@ -162,7 +166,7 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 // encode returns a whole log file with one push: the schema version, all bodies, all pointers, and the commit record with the revision.
 func (state stateSnapshot) encode() (encodedPush, error) {
 	expectedSize := int(liveBytes(state.pointers, state.bodies))
-	w := newWriter(magic, state.revision, expectedSize, len(state.bodies))
+	w := newWriter(magic, state.revision, expectedSize, len(state.bodies)) // magic is the signature at the start of the file
 	w.add(schemaRecord())
 	for _, hash := range slices.Sorted(maps.Keys(state.bodies)) {
 		data, err := state.bodies[hash].read(state.file)
@@ -204,7 +208,7 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, snapshotSize int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	pending := l.pendingPushes
+	pending := l.pendingPushes // the pushes that have arrived during the compaction
 	l.pendingPushes = nil
 	if len(pending.bytes) > 0 {
 		if _, err := f.WriteAt(pending.bytes, snapshotSize); err != nil {
@@ -240,12 +244,13 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 	return nil
 }
 
-// add collects a push during a compaction. If a body occurs twice, its first offset is kept.
-func (t *pushBuffer) add(e encodedPush) {
-	for hash, offset := range e.bodyOffsets {
+// add appends a push that arrives during a compaction, and records the offsets of its bodies within the buffer. If a body occurs twice, its
+// first offset is kept.
+func (t *pushBuffer) add(push encodedPush) {
+	for hash, offset := range push.bodyOffsets {
 		if _, exists := t.bodyOffsets[hash]; !exists {
 			t.bodyOffsets[hash] = int64(len(t.bytes)) + offset
 		}
 	}
-	t.bytes = append(t.bytes, e.bytes...)
+	t.bytes = append(t.bytes, push.bytes...)
 }

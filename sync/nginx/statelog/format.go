@@ -22,8 +22,9 @@ import (
 // or commits the push's revision number. The first record of each push has the schema version.
 //
 // For example, a push that changes a host adds the new body, points "host/shop.test" to it, commits, and removes the old body.
+
 const (
-	magic      = "HGSTATE1"
+	magic      = "HGSTATE1" // the signature at the start of the file
 	batchMagic = "HGB1"
 	// A batch header consists of batchMagic, flags (uint32), revision (uint64), payload length (uint32) and CRC-32.
 	batchFlagsOffset    = 4
@@ -31,7 +32,7 @@ const (
 	batchLengthOffset   = 16
 	batchChecksumOffset = 20
 	batchHeaderBytes    = 24
-	flagLast            = uint32(1)
+	flagLast            = uint32(1) // marks the last batch of a push
 	// maxPayloadBytes limits the payload of a batch, unless a single record is larger.
 	maxPayloadBytes = 1 << 20
 	// largestRecordBytes is the size of the largest possible record. The reader treats a longer payload as corruption.
@@ -186,28 +187,28 @@ func readLog(f *os.File) (replayedLog, error) {
 }
 
 func readFrom(r io.ReaderAt, fileSize int64) (replayedLog, error) {
-	c := replayedLog{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), fileSize: fileSize}
+	replayed := replayedLog{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), fileSize: fileSize}
 	head := make([]byte, min(int64(len(magic)), fileSize))
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
-		return c, err
+		return replayed, err
 	}
 	if magic[:len(head)] != string(head) {
-		return c, &IncompatibleError{Reason: "it does not begin with " + magic}
+		return replayed, &IncompatibleError{Reason: "it does not begin with " + magic}
 	}
 	if len(head) < len(magic) { // a crash has left only a part of the magic, which counts as an empty log
-		return c, nil
+		return replayed, nil
 	}
-	c.validBytes = int64(len(magic))
+	replayed.validBytes = int64(len(magic))
 	for {
-		p, err := readPush(r, c.validBytes, fileSize)
-		if errors.Is(err, errNoCompletePush) { // This is also how the regular end of the file shows.
-			return c, nil
+		push, err := readPush(r, replayed.validBytes, fileSize)
+		if errors.Is(err, errNoCompletePush) { // The regular end of the file gives this error too.
+			return replayed, nil
 		}
 		if err != nil {
-			return c, err
+			return replayed, err
 		}
-		if applied := c.apply(p); !applied {
-			return c, nil
+		if applied := replayed.apply(push); !applied {
+			return replayed, nil
 		}
 	}
 }
@@ -273,7 +274,7 @@ func readBatch(r io.ReaderAt, offset, fileSize int64) (payload []byte, flags uin
 	}
 	length := int64(binary.BigEndian.Uint32(header[batchLengthOffset:]))
 	bytesLeft := fileSize - offset - batchHeaderBytes
-	if length > largestRecordBytes || length > bytesLeft {
+	if length > largestRecordBytes || length > bytesLeft { // a payload exceeds maxPayloadBytes only if it is a single record
 		return nil, 0, 0, errNoCompletePush
 	}
 	batch := make([]byte, batchHeaderBytes+length)
@@ -306,7 +307,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 			return errNoCompletePush
 		}
 		rest = after
-		if !p.hasSchema {
+		if !p.hasSchema { // this is the first record of the push
 			if err := checkSchemaRecord(rec); err != nil {
 				return err
 			}
@@ -325,7 +326,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 				return errNoCompletePush
 			}
 			p.commits++
-		case luastate.OpDeletePointer, luastate.OpDeleteBody: // they remove a pointer and a body, and need only the key
+		case luastate.OpDeletePointer, luastate.OpDeleteBody: // these records need only their key
 		default:
 			return errNoCompletePush
 		}

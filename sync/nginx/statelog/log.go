@@ -50,7 +50,7 @@ type Log struct {
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
 	mu                 sync.Mutex              // guards everything below
-	lock               *os.File                // the flock file; nil unless this process holds the lock
+	lock               *os.File                // the lock file (flock) that excludes other writers; nil unless this process holds it
 	file               *os.File                // nil if the file could not be opened
 	size               int64                   // length of the file up to the end of the last complete push
 	liveSize           int64                   // approximate size of the file after a compaction
@@ -112,7 +112,8 @@ func Open(cfg Config) (*Log, Recovery) {
 
 // loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
 func (l *Log) loadFile() (Recovery, error) {
-	// Without the lock, the file is still read, but never changed.
+	// If another process holds the lock, the file is still read, but never changed. So each path below that would write returns lockErr
+	// instead.
 	lockErr := l.takeLock()
 	f, err := openLog(l.cfg.Path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -162,17 +163,17 @@ func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery
 }
 
 // repairFile prepares a loaded file for appending: it sets the permissions, and removes all bytes after the last complete push.
-func (l *Log) repairFile(c replayedLog) error {
+func (l *Log) repairFile(loaded replayedLog) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
-	hasCorruptTail := c.fileSize > c.validBytes
-	lacksHeader := c.validBytes == 0 // The file is empty, or has only a part of the magic.
+	hasCorruptTail := loaded.fileSize > loaded.validBytes
+	lacksHeader := loaded.validBytes == 0 // The file is empty, or has only a part of magic, the signature with which it must begin.
 	if !hasCorruptTail && !lacksHeader {
 		return nil
 	}
 	if hasCorruptTail {
-		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.validBytes, "revision", c.revision)
+		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", loaded.fileSize-loaded.validBytes, "revision", loaded.revision)
 	}
 	if lacksHeader {
 		if err := l.file.Truncate(0); err != nil {
@@ -182,7 +183,7 @@ func (l *Log) repairFile(c replayedLog) error {
 			return fmt.Errorf("begin the state log: %w", err)
 		}
 		l.size = int64(len(magic))
-	} else if err := l.file.Truncate(c.validBytes); err != nil {
+	} else if err := l.file.Truncate(loaded.validBytes); err != nil {
 		return fmt.Errorf("cut the broken tail of the state log: %w", err)
 	}
 	if err := l.file.Sync(); err != nil {
@@ -199,7 +200,7 @@ func (l *Log) createEmptyFile() error {
 	if err := l.setPermissions(f); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	if _, err := f.Write([]byte(magic)); err != nil {
+	if _, err := f.Write([]byte(magic)); err != nil { // an empty log consists of only its signature
 		return errors.Join(fmt.Errorf("begin the state log: %w", err), f.Close())
 	}
 	l.file = f
@@ -209,8 +210,10 @@ func (l *Log) createEmptyFile() error {
 	return nil
 }
 
-// Append adds one push with a single write. records are the changes of the push, including its commit record.
-// The state in memory is always updated. An error only means that the file is behind for now, so the caller should report it and continue.
+// Append adds one push with a single write. records are the changes of the push, including its commit record (OpRevision).
+//
+// The state in memory is always updated. An error only means that the file lacks the push until Run has rewritten it, so the caller should
+// report the error and continue.
 func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	data := encode(revision, records)
 	l.mu.Lock()
@@ -262,7 +265,7 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 				continue
 			}
 			location := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
-			if offset == notWritten {
+			if offset == notWritten { // keep the body in memory; location.offset is meaningless then
 				location.memory = append([]byte{}, r.Value...)
 			}
 			l.bodies[r.Key] = location

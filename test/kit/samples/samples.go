@@ -1,7 +1,9 @@
 // Package samples checks that today's code understands the messages and files of a released version.
 //
-// A file of messages lies beside its decoder, for example in vip/heartbeat/testdata/0.4. Each line has a label and one message as a quoted
-// Go string. The release's own code has produced these files, so never regenerate or edit them: hosts in the field send these bytes.
+// A sample is a file or a message that a released version has produced. It lies beside the code that decodes it, for example in
+// vip/heartbeat/testdata/0.4. In a file of messages, each line has a label and one message as a quoted Go string, such as: request "{}".
+//
+// Never regenerate or edit the samples, because hosts that run the release send exactly these bytes.
 package samples
 
 import (
@@ -82,7 +84,8 @@ func decodeFirstValue[T any](t testing.TB, text []byte) T {
 	return value
 }
 
-// lostValues returns the paths, such as ".record.order[1]", of the values in sample that got lacks or has changed.
+// lostValues compares two decoded JSON values. It returns the paths, such as ".record.order[1]", of the values in sample that are missing
+// or different in got. path is the position of sample within the whole document.
 func lostValues(path string, sample, got any) []string {
 	var lost []string
 	switch want := sample.(type) {

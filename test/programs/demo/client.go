@@ -68,7 +68,7 @@ func (c *client) sendRequest(ctx context.Context) error {
 	}
 	now := time.Now()
 	t.longestGap = max(t.longestGap, now.Sub(t.lastSuccess))
-	t.servedBy, t.lastSuccess = response.Body, now
+	t.servedBy, t.lastSuccess = response.Body, now // the demo's backend responds with the name of the edge host
 	return nil
 }
 

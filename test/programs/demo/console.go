@@ -39,13 +39,13 @@ const (
 
 // console executes the user's commands, and reports their effect on the client.
 type console struct {
-	*lab
+	*lab                 // the two edge hosts (edges) and the client
 	interactive, colored bool
 	pause                time.Duration // before each command of a script
 
 	// The state that the user was last told about.
-	owner  string
-	outage bool
+	owner  string // the host that has the VIP
+	outage bool   // whether no host was responding
 }
 
 func newConsole(l *lab, pause time.Duration) *console {
@@ -83,6 +83,7 @@ func (c *console) run(ctx context.Context) {
 		if words[0] == "quit" || words[0] == "q" || words[0] == "exit" {
 			return
 		}
+		// In a script, any error ends the demo. In a terminal, the error is only printed.
 		if err := c.execute(ctx, words); !c.interactive {
 			must(err)
 		} else if err != nil {
@@ -113,12 +114,14 @@ func (c *console) readCommand(lines <-chan string) string {
 				c.reportTraffic()
 				fmt.Print(prompt)
 			} else if !c.outage {
-				c.client.resetCounters()
+				c.client.resetCounters() // all is well, so the next report should not include this quiet second
 			}
 		}
 	}
 }
 
+// hasUnreportedChange reports whether the client has seen something that the user has not been told about: the end of an outage, a failed
+// request, or another owner of the VIP.
 func (c *console) hasUnreportedChange() bool {
 	t := c.client.observed()
 	if c.outage {
@@ -129,7 +132,8 @@ func (c *console) hasUnreportedChange() bool {
 
 // execute runs one command, such as ["cable", "edge2"].
 func (c *console) execute(ctx context.Context, words []string) error {
-	// Without a host name, a command applies either to the owner of the VIP or to all hosts.
+	// Most commands apply to one host, which by default is the owner of the VIP. "repair" and "link" apply to hosts, which by default is all
+	// of them.
 	host, hosts := c.findEdge(c.client.observed().servedBy), c.edges[:]
 	if name := strings.Join(words[1:], " "); name != "" {
 		if host = c.findEdge(name); host == nil {
@@ -208,7 +212,7 @@ func (c *console) repair(ctx context.Context, hosts []*edge) error {
 		fmt.Println("There is nothing to repair.")
 		return nil
 	}
-	err := c.awaitResponse(func(string) bool { return true })
+	err := c.awaitResponse(func(string) bool { return true }) // from any host
 	if c.hasUnreportedChange() {
 		c.reportTraffic()
 	}

@@ -31,6 +31,9 @@ vip: {interface: $interface, addresses: [$vip], nopreempt: true}
 `
 
 // edge is an edge host. It runs the same commands as the systemd units of a real host, but nothing restarts a killed process.
+//
+// The embedded Host comes from the test libraries, whose functions take a testing.TB. The demo is not a test, so it passes the stand-in
+// outsideTest{}.
 type edge struct {
 	*labhost.Host
 	ip, dir, binary string
@@ -61,7 +64,7 @@ func newEdge(index int, lan *netns.LAN, binary string) *edge {
 // forwardDashboard forwards a loopback address of the user's machine to the same address inside the host, and returns that address.
 // The requests do not cross the simulated Ethernet, so the dashboard also works while the cable is pulled.
 func (e *edge) forwardDashboard(index int) string {
-	listener := inheritedListener(index)
+	listener := inheritedListener(index) // a loopback socket of the user's machine, which the parent process has opened for this host
 	address := listener.Addr().String()
 	proxy := &httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", address },
@@ -128,7 +131,7 @@ func (e *edge) drain() error {
 	return err
 }
 
-// killNginx kills the master process and its workers. Workers alone would keep serving.
+// killNginx kills the master process and its workers. If only the master were killed, the workers would keep serving.
 func (e *edge) killNginx() error {
 	if e.nginxKilled {
 		return fmt.Errorf("nginx is not running on %s; type repair to start it", e.Name)
@@ -154,7 +157,7 @@ func (e *edge) isDrained(ctx context.Context) bool {
 	return err == nil && status.Draining
 }
 
-// canServe is also true for a drained host, which takes the VIP if no other host can.
+// canServe reports whether the host is able to serve requests. That includes a drained host, which takes the VIP if no other host can.
 func (e *edge) canServe() bool { return !e.unplugged && !e.nginxKilled }
 
 // repair undoes all faults of the host, and describes the steps that it has taken.

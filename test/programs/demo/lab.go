@@ -49,6 +49,7 @@ func startLab(ctx context.Context, binary string) *lab {
 	must(os.WriteFile(manifestDir+"/shop.yaml", shopManifests, 0o644))
 	must(os.WriteFile(gossipKeyFile, []byte(gossip.NewSecret().Reveal()+"\n"), 0o600))
 
+	// The test libraries take a testing.TB. The demo is not a test, so it passes the stand-in outsideTest{}.
 	l, lan := &lab{}, netns.NewLAN(outsideTest{})
 	for i := range l.edges {
 		l.edges[i] = newEdge(i, lan, binary)
@@ -66,6 +67,7 @@ func startLab(ctx context.Context, binary string) *lab {
 			fail(fmt.Sprintf("%v\nThe log of %s ends with:\n%s", err, e.Name, e.logTail()))
 		}
 	}
+	// The client connects to the VIP, whatever the URL's hostname, and dials from its own network namespace.
 	l.client = &client{http: httpclient.Client{HTTP: vip, Dial: clientHost.Dial, Timeout: requestTimeout}}
 	must(product.Poll(waitTimeout, func() error { return l.client.sendRequest(ctx) }))
 	l.client.resetCounters()
@@ -81,7 +83,7 @@ func connect(lan *netns.LAN, host *labhost.Host, ip string) {
 // from real traffic which host has the VIP.
 func (l *lab) startApplication(ctx context.Context, host *labhost.Host) {
 	var listener net.Listener
-	must(host.Namespace.Do(func() (err error) {
+	must(host.Namespace.Do(func() (err error) { // Do runs the function inside the host's network namespace
 		listener, err = new(net.ListenConfig).Listen(ctx, "tcp", applicationIP+":8080")
 		return err
 	}))
@@ -131,6 +133,7 @@ func (l *lab) awaitReady(ctx context.Context, e *edge) error {
 		if err != nil {
 			return err
 		}
+		// Members lists the other hosts of the group, so its only entry is e.
 		if len(view.Members) == 0 || !view.Members[0].Alive || !view.Members[0].Ready {
 			return fmt.Errorf("%s does not see %s as ready", peer.Name, e.Name)
 		}

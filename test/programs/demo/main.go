@@ -25,6 +25,7 @@ func main() {
 	}
 
 	ctx := context.Background()
+	// This is the second process only if the variable is set, and its parent is PID 1 of the sandbox. Otherwise it is the first.
 	if os.Getenv(sandboxVariable) == "" || os.Getppid() != 1 {
 		os.Exit(runInSandbox(ctx))
 	}
@@ -48,7 +49,8 @@ func must(err error) {
 	}
 }
 
-// outsideTest lets the demo call the libraries in test/kit, which expect a running test. It has only the methods that they use.
+// outsideTest lets the demo call the libraries in test/kit, which expect a running test. The embedded testing.TB is nil, so only the
+// methods below work. They are the ones that those libraries use.
 type outsideTest struct{ testing.TB }
 
 func (outsideTest) Helper()                           {}

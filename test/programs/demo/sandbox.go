@@ -28,13 +28,14 @@ const (
 func runInSandbox(ctx context.Context) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	// Parent-death signals belong to a thread. This one stops the demo if make is killed.
+	// Have the kernel send SIGTERM if our parent, usually make, is killed. That setting belongs to a thread, so stay on this thread.
 	runtime.LockOSThread()
 	must(unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGTERM), 0, 0, 0))
 
 	self, err := os.Executable()
 	must(err)
-	// The shell stays as PID 1, where it reaps orphans such as a killed nginx.
+	// Run this program through a shell. The shell stays as PID 1 of the sandbox, where it reaps orphans such as a killed nginx. The "exit"
+	// keeps the shell from replacing itself with the program.
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", `"$0" "$@"; exit $?`, self}, os.Args[1:]...)...)
 	// The user's HEADGATE_ variables are left out, because they would override the configuration of the hosts.
 	cmd.Env = []string{
@@ -49,7 +50,7 @@ func runInSandbox(ctx context.Context) int {
 		fail(explainSandboxError(err))
 	}
 	err = cmd.Wait()
-	// Ctrl-C reaches both processes, and the one in the sandbox may react first.
+	// Ctrl-C reaches both processes, and the one in the sandbox may react first. The shell then exits with 128 plus the signal's number.
 	interrupted := ctx.Err() != nil || cmd.ProcessState.ExitCode() == 128+int(syscall.SIGINT)
 	if err != nil && !interrupted {
 		return 1
@@ -58,8 +59,8 @@ func runInSandbox(ctx context.Context) int {
 	return 0
 }
 
-// sandboxAttributes selects the namespaces. An ordinary user gets the necessary capabilities from a user namespace. The user ID stays
-// the same there, because nginx as root would switch to a user that the namespace does not have.
+// sandboxAttributes selects the namespaces. An ordinary user also gets a user namespace, which grants the necessary capabilities. The user
+// keeps the same ID in it, instead of becoming root. As root, nginx would switch to another user, which the namespace does not have.
 func sandboxAttributes() *syscall.SysProcAttr {
 	attributes := &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWNET,

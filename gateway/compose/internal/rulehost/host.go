@@ -14,20 +14,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// Part holds the routes that one HTTPRoute or GRPCRoute contributes to one hostname of a Gateway listener. Unlike Ingresses, these
-// objects never affect each other's routes, and thousands may share a host, so each is built separately.
-// For example, if the HTTPRoutes cart and search both name shop.example.com, that Host has two Parts. An edit of cart rebuilds only
-// cart's Part (buildParts), whose routes are then merged into the host's sorted list (mergeParts).
+// Part holds the routes that one HTTPRoute or GRPCRoute contributes to one hostname of a Gateway listener. Thousands of these objects may
+// share a host. Unlike Ingresses, they never affect each other's routes, so each object is built separately.
+//
+// For example, if the HTTPRoutes cart and search both name shop.example.com, that Host has two Parts. An edit of cart rebuilds only cart's
+// Part (buildParts), whose routes are then merged into the host's sorted list (mergeParts).
 type Part struct {
 	object  versions.ObjectName
 	host    model.HostKey
 	Version *versions.Version // the version of the object that the routes were built from
 	routes  []rankedRoute     // in the order of the object
-	cost    int64             // counts against the host's quota
+	cost    int64             // the load that the routes put on the proxy, which counts against the host's quota
 	// protectedRouteCount counts the routes with their own access control.
 	protectedRouteCount int
-	// withdrawnRouteCount counts the routes that an invalid edit has deleted. They remain because the object's last
-	// good version is still served.
+	// withdrawnRouteCount counts the routes that the user has deleted in an edit that made the object invalid. These routes are still served,
+	// as part of the object's last good version.
 	withdrawnRouteCount int
 	removed             bool // set once the part has left its host; reorder then drops its routes
 }
@@ -39,33 +40,35 @@ type Host struct {
 	cost                                     int64
 	ProtectedRouteCount, withdrawnRouteCount int
 
-	// Order lists the routes by precedence, as of the last merge. Routes[i] is Order[i].route, in the form that the model needs. Earlier
-	// models share that slice, so it is replaced and never modified.
+	// Order lists the routes by precedence, as of the last merge. A rankedRoute is a route with the data by which it is sorted. Routes has the
+	// same routes as a plain list for the model, so Routes[i] is Order[i].route. Earlier models share the Routes slice, so it is replaced and
+	// never modified.
 	Order   []*rankedRoute
 	Routes  []*model.Route
 	pending []*rankedRoute // the routes that were added or removed since the last merge
 	Result  *model.Host    // the host for the model, without the routes that exceed the quota
 }
 
-// buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
+// buildParts rebuilds the parts of an HTTPRoute or GRPCRoute, or removes them if the object is gone. It adds the affected hosts to toMerge.
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
-	build := &ruleBuilder{stage: st}
+	builder := &ruleBuilder{stage: st}
 	const noHostname = "" // buildObject sets the hostname for each part.
-	// The Builder is shared with Ingresses. It calls back into build for the steps that are specific to Gateway API.
-	build.Builder = st.routing.NewBuilder(build, noHostname, backends)
+	// The embedded Builder is the same code that builds Ingress routes. It calls builder back for the steps that are specific to Gateway API.
+	builder.Builder = st.routing.NewBuilder(builder, noHostname, backends)
 	var parts []*Part
 	var newOutput *routing.Output
-	// Build the object if it is still served. An Output lists the object's dependencies, such as upstreams and certificates, which are
-	// reference-counted: Use acquires the new ones, and Release lets go of the old ones.
+	// Build the object if it is still served; entry.Served is its current version, or else its last good version. An Output lists what the
+	// object depends on, such as upstreams and certificates. These are reference-counted: Use acquires the new ones for the object, and
+	// Release gives up the old ones.
 	if entry := st.Inputs.RoutesByName[name]; entry != nil {
-		build.hosts = entry.Served.Hosts
-		parts, newOutput = build.buildObject(name, entry)
+		builder.hosts = entry.Served.Hosts
+		parts, newOutput = builder.buildObject(name, entry)
 		st.routing.Use(core.Unit{Object: name}, newOutput)
 	}
 	if oldOutput := st.Outputs[name]; oldOutput != nil {
 		st.routing.Release(core.Unit{Object: name}, oldOutput, newOutput)
 	}
-	collection.PutOrDelete(st.Outputs, name, newOutput)
+	collection.PutOrDelete(st.Outputs, name, newOutput) // deletes the entry if newOutput is nil
 	// Replace the object's old parts by the new ones.
 	for _, part := range st.partsByObject[name] {
 		st.Hosts[part.host].remove(part)
@@ -82,15 +85,15 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	if parts == nil {
 		delete(st.partsByObject, name)
 	}
-	st.AllProblems.Set("object", string(name), build.Problems)
+	st.AllProblems.Set("object", string(name), builder.Problems)
 }
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
 func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
-	// This temporary host only collects the routes, so that Done can list the sets of nginx directives (profiles) that they need.
+	// Done, which is called below, takes a host and lists the profiles that its routes need. This temporary host collects all routes for it.
 	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
-	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
+	// Each list has a set of paths (Paths), and all the hosts that serve exactly these paths (Hosts).
 	for _, list := range versions.GroupHostsByPaths(entry.Served.Hosts) {
 		for i, host := range list.Hosts {
 			// The first host is always built. If none of its routes has read the hostname, the other hosts can share them.
@@ -118,7 +121,7 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
-		// Count the variants of the next match, and build them together.
+		// Count the variants of the next match, and build them together. ContinuesRule is true for every variant of a match but the first.
 		variantCount := 1
 		for variantCount < len(paths) && paths[variantCount].Variant.ContinuesRule() {
 			variantCount++
@@ -147,7 +150,8 @@ func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, 
 	return part
 }
 
-// reuseUnchangedRoutes reuses the pointers of unchanged routes, so that they are not encoded again.
+// reuseUnchangedRoutes replaces each unchanged route by the previous part's pointer to it. Later stages compare pointers to find changes,
+// so they do not encode such a route again.
 func (p *Part) reuseUnchangedRoutes(previous *Part) {
 	for i := range min(len(previous.routes), len(p.routes)) {
 		if before := previous.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
@@ -190,8 +194,8 @@ func (h *Host) markPending(part *Part) {
 	}
 }
 
-// reorder merges the pending routes into Order. It finds their positions by binary search, and copies the other pointers without
-// dereferencing them, which avoids CPU cache misses.
+// reorder applies the pending additions and removals to Order and Routes. It finds their positions by binary search, and copies the
+// pointers to all other routes in bulk. Not reading those routes avoids CPU cache misses.
 func (h *Host) reorder() {
 	slices.SortFunc(h.pending, comparePrecedence)
 	size := len(h.Order)
@@ -204,7 +208,8 @@ func (h *Host) reorder() {
 	}
 	order := make([]*rankedRoute, 0, size)
 	routes := make([]*model.Route, 0, size)
-	// For each pending route, copy the old routes that precede it. Then either skip it in the old list, or insert it.
+	// For each pending route, copy the old routes that precede it. If the pending route was removed, it is now the first remaining old route,
+	// so skip it. If it was added, insert it.
 	remainingOrder, remainingRoutes := h.Order, h.Routes
 	for _, ranked := range h.pending {
 		precedingCount, _ := slices.BinarySearchFunc(remainingOrder, ranked, comparePrecedence)
@@ -229,13 +234,14 @@ func (h *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// Flag the host for a later stage if requests might bypass access control. That can happen in two ways: an older public route for
-	// /admin hides a protected route with the same match, or a route that the user has deleted is still being served.
+	// A later stage checks the hosts in st.Gaps.Suspects, on which requests might bypass access control. A host is suspect in two cases:
+	//   - A route that the user has deleted is still being served.
+	//   - A protected route has the same match as another route. For example, an older public route for /admin would hide it.
 	mayBypassProtection := host.withdrawnRouteCount > 0
 	if !mayBypassProtection && host.ProtectedRouteCount > 0 {
 		mayBypassProtection = protection.Duplicates(host.Routes, st.CommonChecks) != nil
 	}
-	collection.Mark(st.Gaps.Suspects, key, mayBypassProtection) // adds the host to that stage's set, or removes it
+	collection.Mark(st.Gaps.Suspects, key, mayBypassProtection) // adds the key to the set, or removes it
 
 	routes := st.enforceQuota(key, host)
 	switch {

@@ -21,9 +21,11 @@ type rankedRoute struct {
 // has the rank {classPrefix, 4, 0, 1, 0}.
 type matchRank [5]int
 
-// These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above
-// prefixes here, because a prefix "/" would otherwise hide them all. gRPC is an exception: the specification requires that a service
-// (a prefix) wins over a method of any service (a regex).
+// These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above prefixes
+// here, because a short prefix would otherwise hide them.
+//
+// gRPC is an exception. A match on a service is a prefix, and a match on a method of any service is a regex. The specification requires
+// that the service wins, so classGRPCRegex ranks below classPrefix.
 const (
 	classRoot = iota // the prefix "/"
 	classGRPCRegex
@@ -54,8 +56,8 @@ func rankOf(m *claim.Match) matchRank {
 		queryParams = len(m.When.Query)
 	}
 	if m.InvalidReason != "" {
-		// The match is invalid, and its route responds with 503. Its intended rank is unknown, so fail closed: 2 puts it ahead of
-		// all valid matches with the same path, which have 0 or 1.
+		// The match is invalid, and its route rejects all requests. Its intended rank is unknown, so fail closed: the value 2 puts it ahead of
+		// all valid matches with the same path, whose methodRank is 0 or 1.
 		methodRank = 2
 	}
 	return matchRank{class, len(m.Value), methodRank, headers, queryParams}
@@ -63,7 +65,7 @@ func rankOf(m *claim.Match) matchRank {
 
 // comparePrecedence sorts routes so that the first one that matches a request is the one that should get it.
 func comparePrecedence(a, b *rankedRoute) int {
-	if order := slices.Compare(b.rank[:], a.rank[:]); order != 0 {
+	if order := slices.Compare(b.rank[:], a.rank[:]); order != 0 { // b before a, because the greater rank comes first
 		return order
 	}
 	return cmp.Or(compareParts(a.Part, b.Part), cmp.Compare(a.index, b.index))

@@ -17,7 +17,7 @@ import (
 // may have to try for one request. A plain route costs 1.
 const (
 	hostCostBudget = 1 << 16
-	bytesPerCost   = 512
+	bytesPerCost   = 512 // a match costs 1 more for each 512 bytes of its size
 	// slowRegexCost is the cost of a regex that cannot be combined with others, and must be run separately.
 	slowRegexCost = 64
 )
@@ -25,8 +25,8 @@ const (
 // matchCost returns the cost of one match. The match has one route for each backend.
 func matchCost(routesOfMatch []*model.Route, filterBytes int) int64 {
 	m := routesOfMatch[0].Match
-	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
-	excludedPrefixBytes := routesOfMatch[0].Yields.Size() // the path prefixes that this route leaves to other routes
+	// Large matches cost more. Count the bytes of the path, of the other conditions (When), of the filters, and of the excluded prefixes.
+	excludedPrefixBytes := routesOfMatch[0].Yields.Size() // Yields has the prefixes below this path that belong to other namespaces
 	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + excludedPrefixBytes
 	cost := len(routesOfMatch) + size/bytesPerCost
 	if m.Path.Type == model.PathRegex {
@@ -58,6 +58,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	hasPlaceholder := map[*Part]bool{}
 	for _, ranked := range host.Order { // the same routes as host.Routes, by precedence, each with its Part
 		part := ranked.Part
+		// A part over its quota is either Closed, and gets one placeholder route that returns 503, or Omitted, and gets no route at all.
 		verdict, isOverQuota := overQuota[part]
 		if !isOverQuota {
 			routes = append(routes, ranked.route)
@@ -73,7 +74,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 	path := model.PathMatch{Type: model.PathBeginning, Value: first.Part.commonPrefix()}
 	return &model.Route{
-		// The common prefix may be as short as "/". Vague keeps such a match from taking the requests of other namespaces.
+		// The common prefix may be as short as "/". Vague marks the match as a placeholder, which never takes requests from other namespaces.
 		Match:       model.Match{Path: path, Vague: true},
 		Unavailable: routing.NoRoomInHost,        // the reason for the 503
 		Checks:      first.route.Checks,          // the fingerprint of the object's access control
@@ -85,10 +86,10 @@ func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 // partsOverQuota finds the parts that exceed the quota. Each is either Closed, and gets a placeholder that returns 503, or Omitted if
 // the namespace has no room even for that.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
-	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) { // even a single namespace may use this much
+	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) { // even a single namespace may use this much, so none can be over its quota
 		return nil, nil
 	}
-	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts)
+	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts) // oldest first, so that the youngest parts are the ones to lose
 	items := make([]fairshare.Item, len(parts))
 	for i, p := range parts {
 		// ClosedSize is the cost of the single 503 route that would replace the part.

@@ -17,18 +17,19 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxRuleBytes limits the filters of all backends of a rule. Together with the match, they must fit into one record of the proxy's state.
+// maxRuleBytes limits the total size of the filters of all backends of a rule. These filters and the rule's match must fit into one record
+// of the state that is pushed to the proxy, so the filters may take half of a record.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
 // ruleBuilder builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
 // for each pair of match and backend. For example, a rule that splits /cart between two Services has two variants, and gets two
 // routes.
 //
-// The embedded Builder does the work that Ingresses need as well, such as looking up the backend. While doing so, it calls back
-// ServedName, HasName and Finish, which implement routing.Dialect.
+// The embedded Builder does the work that Ingresses need as well, such as looking up the backend. For the steps that are specific to
+// Gateway API, it calls the methods ServedName, HasName and Finish of this type, which implement routing.Dialect.
 //
-// Usually the routes come out the same for all hostnames of the object, so they are built once and shared. That is impossible only if
-// the Builder has asked for the hostname.
+// Usually the routes come out the same for all hostnames of the object, so they are built once and shared. If the Builder asks for the
+// hostname, the routes may depend on it, and must be built again for each hostname.
 type ruleBuilder struct {
 	routing.Builder
 	stage           *Stage
@@ -42,10 +43,14 @@ func (b *ruleBuilder) ServedName() model.HostName {
 	return b.Name
 }
 
-// HasName reports whether name is the hostname being built. Suppose that the object has the hostnames a.test and b.test. For c.test,
-// the result is false on both, so they can still share their routes. Only for a.test or b.test does the result depend on the host.
+// HasName reports whether name is the hostname that is being built. It calls ServedName only if necessary, because that call prevents hosts
+// from sharing their routes.
+//
+// For example, the object has the hostnames a.test and b.test. HasName("c.test") is false for both, so the routes can still be shared. Only
+// for the names a.test and b.test does the result depend on the host.
 func (b *ruleBuilder) HasName(name model.HostName) bool {
-	// Find the first host with this name on any listener, by searching for a key that sorts before all of them.
+	// Find out whether the object has this hostname on any listener. BeforeListeners returns a search key that sorts before the hostname's
+	// keys on all listeners, so the search ends at the first of them.
 	at, _ := claim.FindHost(b.hosts, name.BeforeListeners())
 	if at >= len(b.hosts) || b.hosts[at].Name != name {
 		return false
@@ -53,20 +58,21 @@ func (b *ruleBuilder) HasName(name model.HostName) bool {
 	return name == b.ServedName()
 }
 
-// Finish gives a route with filters a profile (a set of nginx directives) that can run them. The result is the reason for a failure,
-// which is always "" here.
+// Finish completes a route that has filters, by giving it a profile that can run them. The Dialect interface expects the reason for a
+// failure as the result, but this implementation cannot fail.
 func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) == 0 {
 		return ""
 	}
-	// The standard profile for Gateway API filters is always in nginx.conf, so using it needs no reload.
+	// ForFilters selects the standard profile for Gateway API filters. That profile is always in nginx.conf, so using it needs no reload.
 	r.Profile = routing.ForFilters(r.Profile)
 	hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
 		hasher, ok := f.(filter.PasswordHasher)
 		return ok && hasher.HashesPasswords()
 	})
 	if hashesPasswords {
-		// Hashing needs a thread pool, which the standard profile lacks. Clear the flag that selects it; the filters still run.
+		// Hashing needs a thread pool, which the standard profile lacks. Profile.Filters marks a profile as not needing that pool, so clear it.
+		// The filters still run, because another flag enables them.
 		r.Profile.Filters = false
 	}
 	return ""
@@ -91,7 +97,7 @@ func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path)
 	if size > maxRuleBytes {
 		const kib = 1024
 		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size/kib, maxRuleBytes/kib)
-		ruleField := version.Object.PathFields(path.Position).Whole
+		ruleField := version.Object.PathFields(path.Position).Whole // the rule's position in the manifest, for the problem report
 		b.Problems = append(b.Problems, version.Problem(ruleField, problem.TooManySettings, why))
 		return []*model.Route{b.stage.failingRoute(version, path, match, why)}, 0
 	}
@@ -115,7 +121,7 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, matc
 		return b.stage.failingRoute(entry.Served, &path, match, why)
 	}
 	path.Filters = b.stage.withGlobalChecks(path.Filters)
-	path.Settings = b.RuleDefaults(&path)
+	path.Settings = b.RuleDefaults(&path) // the rule's settings, completed with the defaults for Gateway API
 	var noRedirectOrRewrite []model.Inline
 	route := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &path, Value: path.Value}, match, noRedirectOrRewrite)
 	// If the Service is in another namespace than the route, name it as "namespace/name".
@@ -123,7 +129,7 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, matc
 		route.Source.Service = namespace + "/" + route.Source.Service
 	}
 	if route.Unavailable != "" {
-		// As in failingRoute, an invalid backend or filter gives 500 instead of 503, except with gRPC.
+		// The route cannot be served. As in failingRoute, an invalid backend or filter gives 500 instead of 503, except with gRPC.
 		isInvalid := route.Invalid || path.Backend.Invalid != ""
 		route.Invalid = isInvalid && !path.GRPC
 		return route
@@ -132,9 +138,9 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, matc
 	return route
 }
 
-// buildMatch converts the match of a path. If part of it cannot be run, it returns the first reason, and a broader placeholder match.
-// For example, the invalid regex "/admin/(" becomes a match for all paths that begin with its literal prefix. The caller rejects those
-// requests, which could otherwise fall through to a rule without access control.
+// buildMatch converts the match of a path. If the proxy cannot evaluate some part of the match, why says what is wrong, and m is a broader
+// placeholder match. For example, the invalid regex "/admin/(" becomes a match for all paths that begin with its literal prefix. The caller
+// rejects the requests that match the placeholder. Otherwise they could fall through to a rule without access control.
 func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
 	why = path.InvalidReason // not empty if the match is already known to be invalid
@@ -172,7 +178,7 @@ func (b *ruleBuilder) warnOfDroppedHeaders(version *versions.Version, path *clai
 	for _, header := range path.When.Headers {
 		// Find the setting that would make nginx accept the header's name, or skip the header if nginx accepts it already.
 		var setting string
-		// Trim leaves nothing of a name that consists only of the listed characters.
+		// Header names are in lower case here. Trim returns "" exactly if the name consists only of the listed characters.
 		hasInvalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != ""
 		switch {
 		case hasInvalidChars:
@@ -209,7 +215,7 @@ func (b *ruleBuilder) relaxUnusableRegexes(
 }
 
 // validateRegex explains why a pattern cannot be run, or returns "". Only the proxy can compile PCRE, so a new pattern is unusable until
-// the proxy has checked it. A problem is recorded only once the proxy has rejected the pattern.
+// the proxy has checked it. That wait is not the user's mistake, so a problem is recorded only if the proxy has rejected the pattern.
 func (b *ruleBuilder) validateRegex(version *versions.Version, path *claim.Path, pattern string) string {
 	why, isChecked := b.RegexVerdict(pattern)
 	if isChecked && why != "" {

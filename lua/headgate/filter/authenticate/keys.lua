@@ -24,12 +24,13 @@ int EVP_DigestVerify(void *context, const char *signature, size_t n, const char 
 
 -- The Go code that parses JWKs has the same limits.
 local MAX_KEYS = 32
-local MIN_RSA_BYTES, MAX_RSA_BYTES = 256, 1024
+local MIN_RSA_BYTES, MAX_RSA_BYTES = 256, 1024 -- a modulus of 2,048 to 8,192 bits
 
 local MIN_HMAC_SECRET_BYTES = 32
 local ED25519_KEY_BYTES, ED25519_SIGNATURE_BYTES = 32, 64
 
--- OpenSSL's constants for RSA_pkey_ctx_ctrl. They select PSS padding with a salt that is as long as the digest.
+-- OpenSSL's constants for RSA_pkey_ctx_ctrl. SET_PADDING and SET_SALT_LENGTH are commands, each followed by the value that we pass: PSS
+-- padding, and a salt that is as long as the digest.
 local ANY_OPERATION = -1
 local SET_PADDING, PSS = 0x1001, 6
 local SET_SALT_LENGTH, DIGEST_LENGTH = 0x1002, -1
@@ -45,7 +46,7 @@ local ALGORITHMS = {
     EdDSA = { kty = "OKP", crv = "Ed25519" },
     Ed25519 = { kty = "OKP", crv = "Ed25519" },
 }
--- The other algorithms each come in three sizes, such as RS256, RS384 and RS512. ES512 really uses the curve P-521.
+-- The other algorithms each come in three sizes, such as RS256, RS384 and RS512. The 521 is no typo: ES512 uses the curve P-521.
 for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) do
     local digest = "sha" .. bits
     ALGORITHMS["RS" .. bits] = { kty = "RSA", digest = digest }
@@ -86,7 +87,7 @@ end
 -- DER integers are signed, so a value whose top bit is set needs a leading zero byte.
 local function der_integer(bytes)
     bytes = strip_leading_zeros(bytes)
-    -- The number zero is now an empty string, so it needs a zero byte too.
+    -- After stripping, the number zero is an empty string, so it needs a zero byte too.
     if bytes == "" or bytes:byte() >= 0x80 then
         bytes = "\0" .. bytes
     end
@@ -192,7 +193,7 @@ function _M.parse_pushed(jwks)
     return parse_keys(jwks, function() return true end)
 end
 
---- Parse the JWKs that an identity provider publishes. HMAC secrets are skipped too, because anybody could sign with a public secret.
+--- Parse the JWKs that an identity provider publishes. This also skips HMAC secrets, because anybody could sign with a published secret.
 function _M.parse_published(jwks)
     return parse_keys(jwks, function(key) return not key.secret end)
 end
@@ -256,7 +257,7 @@ local function verify_with_public_key(key, algorithm, text, signature)
         ok = C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
     end
     C.EVP_MD_CTX_free(context)
-    C.ERR_clear_error() -- otherwise nginx reports the error for the client's TLS connection
+    C.ERR_clear_error() -- an error that stays in OpenSSL's queue would be reported by nginx for the client's TLS connection
     return ok
 end
 

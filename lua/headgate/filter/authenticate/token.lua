@@ -67,8 +67,8 @@ local NONE = {}
 --- Validate the claims of a token, and return the reason to reject it.
 -- @tparam table|nil audiences the accepted audiences; nil accepts any
 -- @tparam number now seconds since 1970
--- @tparam table|nil optional the set of claims that may be missing, out of aud, exp and sub.
---   An optional sub may also be empty, or a number
+-- @tparam table|nil optional the set of claims that may be missing, such as { exp = true }. It may contain aud, exp and sub. If sub is
+--   optional, it may also be empty or a number.
 -- @treturn string|nil an error message; nil if the claims are valid
 function _M.claims_error(claims, issuer, audiences, now, optional)
     optional = optional or NONE

@@ -1,8 +1,9 @@
 --- The circuit breaker (breaker.Filter in Go). If too many requests to a backend fail, the circuit opens, and the backend gets no more
 -- requests. After a pause, one trial request is let through; if it succeeds, the circuit closes.
 --
--- Each hook gets `conf`, the breaker settings of one policy, and the request object `r`. `build` prepares conf, `choose` runs before a
--- request is sent, `header` when the response begins, and `log` at the end. All workers share the state in conf.store.
+-- Each hook gets `conf`, the breaker settings of one policy. `build` prepares conf once. The other hooks also get the request object `r`:
+-- `choose` runs before the request is sent, `header` when the response begins, and `log` at the end. The state of the circuits is in
+-- conf.store, which all workers share.
 local ceil, floor, match, max = math.ceil, math.floor, string.match, math.max
 
 local _M = {}
@@ -19,7 +20,8 @@ local FAILURE_UNIT = 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
 local IDLE_SECONDS = 86400
 
--- Return the ID of the request's backend. r.backend is set if one was chosen for this request; otherwise the route names it.
+-- Return the ID of the request's backend. That is r.backend if a backend has already been chosen for this request. Otherwise it is the
+-- route's single backend, or the first in its list of backends.
 local function backend_of(r)
     local backend_id = r.backend or r.route.backend
     if backend_id then
@@ -28,6 +30,7 @@ local function backend_of(r)
     return r.route.backends and r.route.backends[1]
 end
 
+-- Create the hooks. `pdk` is the API that headgate gives to filters: a clock, metrics, shared stores and nginx variables.
 function _M.new(pdk)
     local ngx = ngx
     local hooks = {}
@@ -109,7 +112,7 @@ function _M.new(pdk)
         if pause_ends and pause_ends > pdk.now() then
             r.backend = NO_BACKEND
         end
-        r.no_backend_reason = r.backend == NO_BACKEND and "breaker-open" or nil
+        r.no_backend_reason = r.backend == NO_BACKEND and "breaker-open" or nil -- the reason that is reported with the 503
     end
 
     -- Runs before the request is sent. While the circuit is open, reject every request but the trial.
@@ -119,7 +122,7 @@ function _M.new(pdk)
         local opened_at = circuit and conf.store:get(circuit.opened_at_key)
         -- pause_ends is nil if the circuit is closed. It is computed each time, so that a change of the configured pause applies at once.
         local pause_ends = opened_at and opened_at + conf.pause
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             explain(conf, r, pause_ends)
             return
         end
@@ -134,8 +137,8 @@ function _M.new(pdk)
         if not r.is_breaker_trial then
             circuit.count_rejection()
             r.breaker_retry_after = max(1, ceil(pause_ends - pdk.now()))
-            -- If the route has a response cache, the client can still get a cached response. The backend is part of the cache key, so
-            -- r.backend must stay. lack_backend marks the request as cache-only, which turns a cache miss into a 503.
+            -- If the route has a response cache, the client can still get a cached response. The backend's ID is part of the cache key, so
+            -- r.backend must not be replaced. Instead, lack_backend() sets r.cache_only, which turns a cache miss into a 503.
             if r.cache then
                 return r:lack_backend("breaker-open", r.breaker_retry_after)
             end
@@ -144,8 +147,8 @@ function _M.new(pdk)
         end
     end
 
-    -- Report whether the request went to this circuit's backend. It did not if the gateway responded itself, if it could only be
-    -- served from the cache, or if it was given another backend later.
+    -- Report whether the request went to this circuit's backend. That is not so if the gateway has responded itself, if the request could
+    -- only be served from the cache, or if the request was given another backend later.
     local function reached_backend(r)
         return r.circuit and r.forwarded and not r.cache_only and r.circuit.backend_id == backend_of(r)
     end
@@ -178,8 +181,8 @@ function _M.new(pdk)
         release_trial_lock(conf, r)
     end
 
-    -- A client that gives up counts as a failure only if a probe has found the endpoint hung.
-    -- Otherwise any client could open the breaker by aborting its requests.
+    -- Handle a client that has disconnected before the response. That counts as a failure only if the hang detector's probe has found that
+    -- the endpoint hangs. Otherwise any client could open the breaker by aborting its requests.
     function hooks.log(conf, r)
         local client_gave_up = not r.breaker_result_recorded and ngx.status == CLIENT_CLOSED
         if client_gave_up and reached_backend(r) and pdk.builtin.hang_detector:is_hung(r.circuit.backend_id, pdk.get) then

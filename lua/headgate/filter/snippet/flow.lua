@@ -5,8 +5,9 @@
 -- For example, the server's action "rewrite ^/old/(.*) /new/$1 last" turns /old/a into /new/a. If /new/a belongs to the same route,
 -- the locations run for that path. If it belongs to another route of the namespace, the request restarts there.
 --
--- A `scope` is one nginx block, and r.snippet is the interpreter's state for the request. Every rewrite sets its flag needs_route_lookup.
--- A function that can send a response returns true if it did.
+-- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet is the interpreter's state for the request. Every
+-- rewrite sets r.snippet.needs_route_lookup, which means that the route for the new path must still be found. A function that can send a
+-- response returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -27,7 +28,7 @@ local MAX_LOOKUPS = 10
 
 local function not_found(r, why)
     r:note(why) -- adds a line to the output of `headgate explain`
-    return r:answer(NOT_FOUND, "no-route")
+    return r:answer(NOT_FOUND, "no-route") -- responds with the route's error page; "no-route" is the reason for logs and metrics
 end
 
 --- Run the actions of a location or of program.paths.
@@ -48,8 +49,8 @@ local function enter_scope(r, scope)
     return outcome
 end
 
---- Run all locations that match the path. nginx would run only one, but a location with proxy_pass must not let a request bypass a deny
--- rule in another location. The header rules come from the first match.
+--- Run all locations that match the path. nginx would run only one. But then a request could bypass a deny rule in one location by also
+-- matching a location with proxy_pass. The header rules come from the first location that matches.
 -- @treturn boolean true if a response was sent
 -- @treturn table|nil the scope whose header rules apply; nil if no location matches, or if one has rewritten the path
 local function enter_locations(conf, r)
@@ -64,10 +65,11 @@ local function enter_locations(conf, r)
         local outcome = enter_scope(r, location)
         if outcome == true then
             return true
-        elseif state.needs_route_lookup then
+        elseif state.needs_route_lookup then -- the location has rewritten the path
             return false
         end
-        -- The allow/deny list of a limit_except block takes precedence over the location's own list.
+        -- The allow/deny list of a limit_except block takes precedence over the location's own list. own_access is a list that the location
+        -- itself defines, whereas `access` below may also be inherited from the server.
         local list = access.list_for_method(r, location) or location.own_access
         if not location.proxies then
             -- Without proxy_pass, the request ends here: with 403 if a list denies the client, even an inherited list, or else with 404.
@@ -75,7 +77,7 @@ local function enter_locations(conf, r)
                 or not_found(r, "the location of this path has no backend")
         end
         first_scope = first_scope or state.scope -- the location, or an `if` block within it
-        if list then
+        if list then -- the list is checked later, with the route's access checks
             state.pending_access_lists[#state.pending_access_lists + 1] = list
         end
     end
@@ -98,19 +100,19 @@ local function run_path(conf, r)
     end
     state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
-    -- The annotation rewrite-target (route.rewrite) acts like a final "rewrite <the route's regex> <target> break". So if a rewrite without
-    -- a flag has changed the path, and the route's regex matches the new path too, the request stays on this route.
+    -- The annotation rewrite-target (route.rewrite) acts like a final "rewrite <the route's regex> <target> break". Suppose that a rewrite
+    -- without a flag has changed the path, and the route's regex matches the new path too. That final rewrite then applies, and its "break"
+    -- keeps the request on this route.
     local rewritten_without_flag = state.needs_route_lookup and not outcome
     if rewritten_without_flag and r.route.rewrite then
-        local still_matches = r:recapture()
+        local still_matches = r:recapture() -- matches the route's regex against the new path, and updates the captures
         state.needs_route_lookup = not still_matches
     end
-    state.scope = location_scope or state.scope
+    state.scope = location_scope or state.scope -- the header rules of a matching location win over those of program.paths
     return outcome == true
 end
 
---- @treturn string|nil the namespace of the Kubernetes object that defines a route
--- @treturn string|nil the name of that object
+--- Return the namespace and the name of the Kubernetes object that defines a route, or nil if they are unknown.
 local function namespace_and_name(route)
     local source = route.made_by or route.source
     if source then
@@ -120,7 +122,8 @@ local function namespace_and_name(route)
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
 end
 
---- Hand the request back to the router. The snippet's state is carried over only if the new route belongs to the same Kubernetes object.
+--- Hand the request back to the router, which will send it to `route`. The snippet's state is carried over only if that route belongs to
+-- the same Kubernetes object as the current route.
 local function restart(r, route)
     -- Reject a rewritten path that has a dot segment or a NUL byte.
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
@@ -132,7 +135,7 @@ local function restart(r, route)
     return r:restart(encode(r.path, "[%%?]"), carried_state)
 end
 
---- Return the route for a path, or nil if it belongs to another namespace.
+--- Return the route for a path and the captures of its regex. Return nil if there is no route, or if it belongs to another namespace.
 local function find_route_in_namespace(r, path)
     local route, captures = r:find_route(path)
     local namespace = route and namespace_and_name(route)
@@ -141,7 +144,8 @@ local function find_route_in_namespace(r, path)
     end
 end
 
---- Run the program. Dry runs call this function too, so it may change the request only through the methods of r, which they replace.
+--- Run the program. Dry runs call this function too, with an `r` whose methods have no side effects. So the function may change the request
+-- only through the methods of r.
 function _M.run_program(conf, r)
     local state, server = r.snippet, conf.program.server
     state.scope = server
@@ -158,8 +162,8 @@ function _M.run_program(conf, r)
             local route, captures = find_route_in_namespace(r, r.path)
             state.needs_route_lookup = false
             if route == r.route then
-                -- The route stays the same, so the router does not see the new path. Tell it, because it must still check whether a
-                -- backend could read that path differently, such as /admin;x as /admin.
+                -- The route stays the same, so the request does not pass through the router again. The new path must still be checked for
+                -- ambiguity, because a backend could read /admin;x as /admin. Setting r.rerouted asks for that check.
                 r.rerouted = r.path
                 r.captures = captures
             elseif route then
@@ -196,8 +200,8 @@ local function fetch_error_page(r)
         return restart(r, route)
     end
     local args = r.get("args") or ""
-    -- This skips all settings of the other route, so it must not need any.
-    local has_checks_or_filters = route.unavailable -- the router sets this field on every such route
+    -- Sending the request straight to the other route's backend skips all settings of that route, so the route must not need any.
+    local has_checks_or_filters = route.unavailable -- despite its name, the router sets this field on every route with checks or filters
     local needs_other_protocol = route.pool -- a route that speaks plain HTTP uses the default connection pool
     local has_single_backend = route.backend
     state.error_page_from_other_backend = false
@@ -208,7 +212,7 @@ local function fetch_error_page(r)
     if body_discarded then
         local query = args == "" and "" or "?" .. args
         local target = encode(r.path, "[^%w/._~-]") .. query
-        state.error_page_from_other_backend = r:divert({ id = route.backend, target = target })
+        state.error_page_from_other_backend = r:divert({ id = route.backend, target = target }) -- false if access control forbids it
     end
     return state.error_page_from_other_backend
 end

@@ -37,10 +37,10 @@ local ngx = ngx
 local monotonic_now = core.now
 local counters = core.counters -- counters in shared memory
 local state = core.state -- the configuration that the daemon has pushed
-local variables = core.variables
-local get_variable = core.get
+local variables = core.variables -- fast access to nginx variables, in place of ngx.var
+local get_variable = core.get -- reads one nginx variable
 local handover = core.handover -- carries the routing result to later phases
-local current_request_key = handover.place
+local current_request_key = handover.place -- returns a number that identifies the current request
 local start_timer = core.timers.later
 local group_sender = core.group -- replicates state to the other edge hosts, or nil
 
@@ -58,8 +58,8 @@ local function report_port_error(id)
     core.meta:safe_set("source port error upstream", id)
 end
 
--- The registry holds the load and the health of all peers. The hang detector ejects peers that accept connections
--- but no longer respond. The two need each other, so the detector is declared first.
+-- peer_registry holds the load and the health of all peers. `detector` is the hang detector, which ejects peers that accept connections but
+-- no longer respond. The two need each other, so `detector` is declared here and created after the registry.
 local detector
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
@@ -68,7 +68,7 @@ local peer_registry = peers.new({
     defer = core.cleanups.defer, -- registers a cleanup for the end of the request
     -- After a failed connect, this function tells whether the cause is that this host has run out of source ports.
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
-    -- A client has disconnected before the peer responded, which suggests that the peer hangs.
+    -- Called when a client has disconnected before the peer responded, which suggests that the peer hangs.
     on_abandoned = function(upstream_state, peer, read_variable) detector:suspect(upstream_state, peer, read_variable) end,
 })
 detector = hang_detector.new({
@@ -81,7 +81,7 @@ local request_scanner = open_requests.new({
     limited = config.limited, -- whether any upstream has a concurrency limit
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
--- If several workers hold idle keepalive connections to the same peer, they agree on one to keep, and close the others.
+-- If several workers hold idle keepalive connections to the same peer, this function makes them keep one, and close the others.
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
     sleep = function(seconds) ngx.sleep(seconds) end,
@@ -96,7 +96,7 @@ local activity = cluster_activity.new({
     end,
 })
 
---- Start the timer that runs the objects above once a second. Call this when a worker starts.
+--- Start the timer that runs the periodic work of the four objects above once a second. Call this when a worker starts.
 local function start()
     local ok, err = ngx.timer.every(1, function(is_worker_exiting)
         activity:tick()
@@ -120,7 +120,8 @@ local function crc32(text)
     return sum
 end
 
--- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
+-- `upstreams` looks up an upstream's load balancer by ID. state:kind(kind, build) returns a per-worker cache of the pushed objects of one
+-- kind, and calls `build` to convert each object when it is first needed.
 local upstreams = state:kind("upstream", balancer.builder({
     crc32 = crc32, get = get_variable, random = math.random, now = monotonic_now, peers = peer_registry, ngx = ngx,
     dict = ngx.shared.headgate_clients, group = group_sender, activity = activity,
@@ -137,14 +138,16 @@ local policy_tries = tries.new({
     closed = connection.closed,
 })
 
+-- The response cache, or nil if no route uses it. cache_space is the disk space that it may use, in bytes.
 local response_cache = config.cache_folder and cache.new({
     ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
     tries = policy_tries, space = config.cache_space, later = start_timer,
     free = function() return bodies.free(config.cache_folder) end, -- the free disk space in bytes
 })
 
--- A backend may close a keepalive connection just as a request is sent. Most nginx builds then grant a spare try, but some do not,
--- and the balancer must ask for it. This object finds out by sending a test request to an internal server at config.retry_socket.
+-- A backend may close a keepalive connection just as a request is sent. Most nginx builds then grant one extra ("spare") try. With the
+-- other builds, the balancer must ask for that try. This object finds out which kind of build is running, by sending a test request to an
+-- internal server at config.retry_socket.
 local spare_try_detector = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
     exiting = ngx.worker.exiting, log = log_notice,

@@ -1,6 +1,6 @@
 --- Creates the two parts of a worker's overload protection, and connects them to nginx:
 --   shedding  refuses requests when the worker's connections are nearly used up, so that one slow Service cannot take them all
---   usage     publishes who uses the worker's connections in the shared dict core.meta
+--   usage     publishes which Services and clients use the worker's connections, in the shared dict core.meta
 local cjson = require "cjson.safe"
 
 local config = require "headgate.init.config"
@@ -31,13 +31,14 @@ _M.shedding = shedding.new({
 _M.usage = usage.new({
     meta = core.meta, encode = cjson.encode, decode = cjson.decode, now = core.now,
     worker = ngx.worker, shedding = _M.shedding, http3 = config.http3,
-    count_closed = filter_counters.new(metrics, "overload_closed_total"),
+    count_closed = filter_counters.new(metrics, "overload_closed_total"), -- counts the connections that were closed to make room
 })
 
 -- Reads this worker's connections from nginx's C structs. It is nil until start(), and stays nil if this nginx build has another layout.
 local connections
 
---- Publish this worker's connection usage. Call this once a second. After a reload, the new worker with the same ID publishes instead.
+--- Publish this worker's connection usage. Call this once a second. A worker that a reload has retired publishes nothing, because the new
+-- worker with the same ID has taken over its entry.
 function _M.tick()
     if connections and not core.retired() then
         _M.usage.publish(connections)

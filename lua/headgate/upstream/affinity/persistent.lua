@@ -1,7 +1,8 @@
---- Session affinity by a sticky cookie, in the mode "persistent". The cookie holds an opaque name of a peer (endpoint),
--- and the session stays with that peer as long as the peer exists. directory.lua maps between names and peers.
--- There are two directories, because a name has one of two formats: headgate's keyed hash of the peer's address, or the MD5 hash that
--- ingress-nginx uses. Both are accepted, so that sessions survive a migration from ingress-nginx.
+--- Session affinity by a sticky cookie, in the mode "persistent". The cookie holds an opaque name of a peer (endpoint), and the session
+-- stays with that peer as long as the peer exists.
+--
+-- A name has one of two formats: headgate's keyed hash of the peer's address, or the MD5 hash that ingress-nginx uses. Both are accepted,
+-- so that sessions survive a migration from ingress-nginx. For each format, a "directory" (directory.lua) maps between names and peers.
 local directory = require "headgate.upstream.affinity.directory"
 local hashed = require "headgate.upstream.affinity.hashed"
 local can_resume_session = require "headgate.upstream.affinity.resumable"
@@ -11,7 +12,7 @@ local mt = { __index = _M }
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind             this module
+--   kind             this module, so that the balancer can tell which kind of affinity it has
 --   id               the upstream's ID
 --   ready, draining  the upstream's peers
 --   previous         the affinity that this one replaces, or nil
@@ -23,7 +24,7 @@ local mt = { __index = _M }
 function _M.new(options)
     local ngx, previous = options.ngx, options.previous
     local secret = options.cookie.key or options.id
-    local backend = options.jar:ingress_nginx_name()
+    local backend = options.jar:ingress_nginx_name() -- ingress-nginx's name for the upstream, such as "shop-web-80"
     -- A directory caches the hashes, so keep the previous one unless the secret has changed.
     local reusable_directory = previous and previous.secret == secret and previous.directory
     return setmetatable({
@@ -36,17 +37,19 @@ function _M.new(options)
     }, mt)
 end
 
---- @tparam boolean|nil is_ingress_nginx_format true if the name is in the format of ingress-nginx
--- @treturn table|nil the peer that a cookie names
+--- Return the peer that a cookie names, or nil.
+-- @tparam boolean|nil is_ingress_nginx_format true if the name is in the format of ingress-nginx
 function _M:find(name, is_ingress_nginx_format)
-    -- A directory reads the current peers from self.ready and self.draining. Its method peers() returns them by name.
+    -- The directory gets `self` in order to read the current peers from self.ready and self.draining. peers() returns them by name.
     if is_ingress_nginx_format then
         return self.ingress_nginx_directory:peers(self)[name]
     end
     return self.directory:find(self, name)
 end
 
---- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
+--- Pick the peer of the request's session, or start a new session.
+-- @tparam table ctx the state of the pick. ctx.tried is the set of addresses that have already failed this request.
+-- @tparam function pick_by_algorithm picks a peer with the upstream's load balancing algorithm
 function _M:pick(upstream, ctx, pick_by_algorithm)
     local name, is_ingress_nginx_format = self.jar:read()
     local bound_peer = name and self:find(name, is_ingress_nginx_format)
@@ -58,7 +61,7 @@ function _M:bind(peer)
     -- jar.compatible is true if new cookies must also work with ingress-nginx.
     local compatible = self.jar.compatible
     local peer_directory = compatible and self.ingress_nginx_directory or self.directory
-    peer_directory:peers(self) -- brings peer_directory.names up to date
+    peer_directory:peers(self) -- called only to update peer_directory.names, which maps each address to its name
     local ingress_nginx_name = compatible and peer_directory.names[peer.address]
     self.jar:send(ingress_nginx_name or peer_directory:name(peer))
 end
@@ -75,7 +78,8 @@ function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
     end
     -- Let the load balancing algorithm choose. hashed.pick first gives it the request's hash key (self.key), if there is one.
     local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
-    -- An existing session is only moved with changeOnFailure, and never because its peer is merely at its concurrency limit.
+    -- A new session is always bound to the chosen peer. An existing session moves to it only with the setting changeOnFailure, and never if
+    -- its own peer is merely at its concurrency limit (`full`).
     local may_bind = true
     if bound_peer then
         may_bind = self.change_on_failure and not bound_peer.full

@@ -14,19 +14,21 @@ local mt = { __index = _M }
 
 -- POOL_COUNT must match nginxconf.dynamicTLSPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
 local POOL_COUNT, IDLE_SECONDS = 32, 65
-local SWEEP_SECONDS = 10
+local SWEEP_SECONDS = 10 -- the minimum time between two searches for expired leases
 
---- @tparam function now monotonic seconds
+--- Create a worker's table of pools and leases.
+-- @tparam function now returns monotonic seconds
 function _M.new(now)
     local pools = {}
     for i = 1, POOL_COUNT do
+        -- Several leases of the same owner can hold the same address, so each address has an owner and a count of leases.
         pools[i] = { name = "headgate_https_" .. i, number = i, owner_by_address = {}, lease_count_by_address = {} }
     end
     return setmetatable({
         now = now, pools = pools,
         leases = {}, -- the set of all leases
         current_leases = {}, -- by owner and upstream ID
-        created_leases = 0, -- selects the pool that a new lease tries first, so that leases are spread over the pools
+        created_leases = 0, -- how many leases were created; selects the pool that a new lease tries first, which spreads them evenly
         swept_at = now(),
     }, mt)
 end
@@ -63,8 +65,9 @@ local function drop_lease(self, lease)
     end
 end
 
---- Drop the leases whose connections have timed out. A lease must already have been too old at the previous sweep. Using the current
--- time would be unsafe: after the worker has stalled, a connection can be past its timeout although nginx has not closed it yet.
+--- Drop the leases whose connections have timed out. A lease is dropped only if it was already too old at the previous sweep (swept_at).
+-- Comparing with the current time would be unsafe: after the worker has stalled, a connection can be past its timeout although nginx has
+-- not closed it yet.
 local function sweep(self)
     for lease in pairs(self.leases) do
         local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS
@@ -128,7 +131,7 @@ function _M:take(owner, runtime)
     end
     local key = owner .. runtime.id
     local lease = self.current_leases[key]
-    -- Every change of the upstream creates new lists of peers, and then needs a new lease.
+    -- Every change of the upstream creates new lists of peers. The lists may have new addresses, so they need a new lease.
     if not lease or lease.ready ~= runtime.ready or lease.draining ~= runtime.draining then
         lease = new_lease(self, key, owner, runtime)
     end
@@ -136,7 +139,7 @@ function _M:take(owner, runtime)
     return lease
 end
 
---- Return a lease when its request has ended.
+--- Give a lease back when its request has ended.
 function _M:release(lease)
     lease.active_requests = lease.active_requests - 1
     lease.last_used_at = self.now()

@@ -22,8 +22,9 @@ local ATTEMPT_COUNTERS = 1024
 -- The Max-Age with which a cookie is deleted.
 local EXPIRE_NOW = 0
 
---- @tparam number max_header_bytes the longest header line that nginx accepts
--- @treturn number the length of the longest value that a login may store; at least one full cookie
+--- Return the length of the longest value that a login may store in cookies. It is at least the size of one part.
+-- @tparam number max_header_bytes the longest header line that nginx accepts
+-- @treturn number
 function _M.capacity(max_header_bytes)
     local available_bytes = math.min(max_header_bytes - RESERVED_BYTES, MAX_VALUE_BYTES)
     return math.max(MAX_PART_BYTES, available_bytes)
@@ -41,13 +42,15 @@ function _M.name(spec, r)
     return "__Secure-" .. spec.name
 end
 
--- Return the Cookie header as the client sent it. The proxy removes session cookies from a request to hide them from the backend. It
--- then keeps the original header in r.sent_cookies, as a string or as a view of nginx's memory.
+-- Return the Cookie header as the client sent it. The proxy may already have removed the session cookies from the request, to hide them
+-- from the backend. In that case, r.sent_cookies has the original header. It can be an FFI object that points into nginx's memory, which
+-- tostring() converts.
 local function cookie_header(r)
     return r.sent_cookies and tostring(r.sent_cookies) or r.get("http_cookie")
 end
 
---- Reassemble a split value, given its first cookie. If a part is missing, the result later fails to decrypt.
+--- Return a whole value, given the value of its first cookie. For "3.first", append the values of NAME-2 and NAME-3. If a part is missing,
+-- the caller notices that when the result fails to decrypt.
 local function join_parts(header, name, first)
     local count, value = first:match("^(%d)%.(.*)")
     if not count then
@@ -59,7 +62,7 @@ local function join_parts(header, name, first)
     return value
 end
 
---- @treturn table all values that the client sent for the cookie. A browser can hold several cookies with the same name.
+--- Return the list of all values that the client sent for the cookie. A browser can hold several cookies with the same name.
 function _M.read(spec, r)
     local header, name = cookie_header(r), _M.name(spec, r)
     local values = {}
@@ -112,9 +115,10 @@ end
 
 --- Choose the ID of a login attempt, from "0" to "31".
 --
--- While the browser is at the provider, a cookie holds the state of the attempt, and this ID is part of the cookie's name. Each client
--- gets the IDs round-robin. So two tabs that log in at the same time use different cookies. And the 33rd attempt overwrites the cookie
--- of the first, so abandoned attempts cannot make the Cookie header grow forever.
+-- While the browser is at the identity provider, a cookie holds the state of the attempt, and this ID is part of the cookie's name. Each
+-- client gets the IDs round-robin, which has two effects:
+--   - Two tabs that log in at the same time use different cookies.
+--   - The 33rd attempt overwrites the cookie of the first, so abandoned attempts cannot make the Cookie header grow forever.
 -- @tparam table dict shared by the workers
 -- @treturn string
 function _M.next_attempt_id(dict, r)

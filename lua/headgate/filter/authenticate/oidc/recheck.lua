@@ -11,18 +11,18 @@ local page = require "headgate.filter.authenticate.oidc.page"
 
 local _M = { PASS = 1, REDIRECT = 2, REFUSE = 3 }
 
--- Some providers show an error page to a deleted user, and never send the browser back. So a
--- session is suspended if its recheck has not returned after this time. A later recheck can still
--- confirm it.
+-- Some providers show an error page to a deleted user, and never send the browser back. So if the browser has not returned from a recheck
+-- after this time, the session is suspended, which means that its requests are refused. A later recheck can still confirm the session.
 local RETURN_SECONDS = 60
 
---- Can the request follow a redirect to the provider? In a frame, the browser may withhold the
--- provider's cookies, so the check would end a good session. A prefetch may never be completed.
+--- Report whether the request `r` is a top-level page load, which can follow a redirect to the provider. A frame does not qualify: the
+-- browser may withhold the provider's cookies there, so the recheck would end a valid session. Nor does a prefetch, which the browser may
+-- never complete.
 function _M.is_page_load(r)
     local destination = r.get("http_sec_fetch_dest")
-    -- A page load that a service worker forwards may have the destination "empty". Sec-Purpose marks a prefetch.
+    -- A page load that a service worker forwards may have the destination "empty".
     local may_be_top_level = not destination or destination == "document" or destination == "empty"
-    return may_be_top_level and page.is_navigation(r) and not r.get("http_sec_purpose")
+    return may_be_top_level and page.is_navigation(r) and not r.get("http_sec_purpose") -- Sec-Purpose marks a prefetch
 end
 
 --- Report whether the session's next page load must be redirected for a recheck.
@@ -33,7 +33,7 @@ end
 -- Report whether a session must be refused until a recheck confirms it. That is the case if a recheck never returned, or if the last
 -- confirmation is older than the policy's optional recheckDeadline (in seconds).
 local function is_suspended(conf, session)
-    if session.token then
+    if session.token then -- a session with a refresh token needs no rechecks
         return false
     elseif session.asked and ngx.now() >= session.asked + RETURN_SECONDS then
         return true
