@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// The daemon may delay its response to a status request until pending changes are applied. These are the bounds of that wait.
+	// The daemon can delay its response to a status request until pending changes are applied (a long poll). The client asks for a delay of at
+	// least minLongPoll, and the daemon grants at most maxLongPoll.
 	minLongPoll = 2 * time.Second // long enough for an idle nginx worker to report its state
 	maxLongPoll = 5 * time.Second // below the client's request timeout
 
@@ -46,7 +47,8 @@ func isAccessDenied(runtimeDir string) bool {
 	return errors.Is(err, fs.ErrPermission)
 }
 
-// serveStatus is the daemon's side of a status request. With the parameter wait, it first waits for pending changes to be applied.
+// serveStatus is the daemon's side of a status request. With the query parameter "wait", it calls h.Await, which waits for pending changes
+// to be applied before it returns the status.
 func (h Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("wait") || h.Await == nil {
 		writeJSON(w, h.Status().Normalized())

@@ -31,7 +31,7 @@ const maxResponseBytes = 64 << 20
 type Request struct {
 	Method     string // GET if empty
 	Path       string // including the query
-	LegacyPath string // the path for a daemon of release 0.1; "/v1" + Path if empty
+	LegacyPath string // the path that Call tries if the daemon is of release 0.1; "/v1" + Path if empty
 	Header     http.Header
 	Body       any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
 	// Timeout defaults to 10 s for GET, and to one minute for other methods.
@@ -140,6 +140,7 @@ type apiRefusal struct {
 
 func (r apiRefusal) Unwrap() []error { return []error{r.refusal, r.cause} }
 
+// errTooOld is the error for a path that the daemon does not serve, because it is of an older release.
 const errTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
 
 // explainUnreachable returns the likely reason why a connection to the socket at path failed, with advice.
@@ -153,7 +154,7 @@ func explainUnreachable(err error, path string) string {
 	return socket.DescribeError(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)")
 }
 
-// stripControlCharacters removes all control characters but line feeds.
+// stripControlCharacters removes all control characters except line feeds. It also truncates very long lines, as OneLine does.
 func stripControlCharacters(text string) string {
 	lines := slices.Collect(strings.SplitSeq(text, "\n"))
 	for i := range lines {

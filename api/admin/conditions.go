@@ -18,11 +18,13 @@ const crashShownFor = 10 * time.Minute
 // AllConditions returns all conditions of the host. A condition is a fault that needs attention, with a code, a message and a remedy.
 // Some conditions also lower the host's health grade, which can move its virtual IP addresses to a healthier host.
 //
-// The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates.
-// The CLI therefore gets conditions even from a daemon of an older release, which sends only those other fields.
+// The result combines s.Conditions with the conditions that can be derived from the other fields of the status, without duplicates. The CLI
+// therefore gets conditions even from a daemon of an older release, which sends only those other fields.
 //
-// The functions below create a condition with health.New or List.Add. About sets its subject, such as a worker's PID, which tells apart
-// conditions with the same code. WithRemedy sets the command that helps, and LoweringGrade gives the reason for a lower grade.
+// The functions in this file create a condition with health.New or List.Add, and may then call these methods:
+//   - About sets the subject, such as a worker's PID, which tells apart conditions with the same code.
+//   - WithRemedy sets the command that helps.
+//   - LoweringGrade makes the condition lower the health grade, and takes the reason.
 func (s Status) AllConditions() health.List {
 	type key struct {
 		code    health.Code
@@ -53,7 +55,7 @@ func (s Status) Degraded() (lines []string) {
 func (s Status) proxyConditions() (list health.List) {
 	if !s.Proxy.Reachable {
 		c := health.New(health.ProxyUnreachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
-		if s.Proxy.Mode == "managed" { // the daemon starts nginx, so there is no unit to restart
+		if s.Proxy.Mode == "managed" { // The daemon starts nginx itself, so the usual remedy for the proxy's systemd unit does not apply.
 			c = c.WithRemedy("journalctl -u headgate -n 50")
 		}
 		list = append(list, c)
@@ -62,7 +64,8 @@ func (s Status) proxyConditions() (list health.List) {
 	}
 	if s.Error != "" {
 		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
-		// An outdated proxy lowers the grade, unless overload is the cause. Moving the traffic would then only overload the next host.
+		// A proxy that lacks the newest revision lowers the grade, unless overload is the cause. Moving the traffic would then only overload the
+		// next host.
 		isProxyOutdated := s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired
 		if isProxyOutdated && !s.overloaded() {
 			c = c.LoweringGrade(s.Error)
@@ -107,7 +110,7 @@ func (s Status) resourceConditions() (list health.List) {
 	if isFull {
 		c := health.New(health.DiskFull, "large uploads are rejected, because the disk is full: %s", disk)
 		if disk.State == ResourceExhausted {
-			c = health.New(health.DiskFull, "out of %s", disk)
+			c = health.New(health.DiskFull, "out of %s", disk) // A Resource formats itself as its name and usage.
 		}
 		list = append(list, c.LoweringGrade("stateDir is "+strconv.FormatInt(disk.Percent(), 10)+"% full"))
 	}

@@ -32,7 +32,8 @@ func (s Status) Assess() grade.Assessment {
 }
 
 // Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, seconds
-// before Healthy changes. That is safe, because the process that manages VIPs has its own delay before it moves them.
+// before Healthy becomes false. A brief failure does not cause a failover, because the VIP process has its own delay before it moves any
+// VIP.
 func (s Source) Failing() bool {
 	// A source that has fallen back to its previous kubeconfig reports an error about the new one, but still reads the cluster.
 	if s.PreviousKubeconfig {
@@ -48,8 +49,8 @@ func (s Status) overloaded() bool {
 	return slices.ContainsFunc(s.Resources, func(r Resource) bool { return r.Kind != "disk" && r.State != ResourceOK })
 }
 
-// fullDisk returns the disk of the state directory, and whether it is so full that the proxy has to reject large uploads. The
-// temporary files of requests do not count, so that no client can lower the grade with uploads.
+// fullDisk returns the disk of the state directory, and whether it is so full that the proxy has to reject large uploads. The space that
+// temporary files of requests take is subtracted first. Otherwise any client could lower the host's grade by uploading.
 func (s Status) fullDisk() (disk Resource, full bool) {
 	const fullPercent = 95
 	var temporary int64
@@ -109,7 +110,7 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	switch {
 	case err != nil:
 		return report, fmt.Errorf("ask the daemon for the grade: %w", err)
-	case code == http.StatusNotFound:
+	case code == http.StatusNotFound: // a daemon of an older release
 		return GradeReport{Assessment: grade.Healthy()}, nil
 	case code != http.StatusOK:
 		return report, fmt.Errorf("ask the daemon for the grade: status %d", code)

@@ -7,7 +7,7 @@ import (
 )
 
 // Group is the part of the status about the other edge hosts with which this host forms a high-availability group.
-// Most of it is informational: differences and replication errors do not mark this host as degraded, but MissingFiles does.
+// Differences and replication errors are only reported. Of these fields, only MissingFiles marks this host as degraded.
 type Group struct {
 	// Compared is the number of other hosts that have reported their version and state for comparison.
 	Compared int `json:"compared"`

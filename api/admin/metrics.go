@@ -44,6 +44,7 @@ func NewMetrics(status func() Status) *Metrics {
 		buildDurations: metric.NewBuckets(0.0005, 13),
 		pushDurations:  metric.NewBuckets(0.0002, 14),
 	}
+	// A metric.Table lists metrics that are computed from one value. Its Collector takes a function that supplies that value for each scrape.
 	m.registry.MustRegister(
 		durationMetrics().Collector(func() *Metrics { return m }),
 		statusMetrics().Collector(func() Status { return status().Normalized() }),
@@ -369,7 +370,7 @@ func servedObjectMetrics() metric.Table[Status] {
 	}
 }
 
-// certificatesExpiringFirst relies on Status.Normalized, which has sorted the certificates by their expiry.
+// certificatesExpiringFirst returns the maxCertificates certificates that expire first. Status.Normalized has sorted them by expiry.
 func certificatesExpiringFirst(s Status) []Certificate {
 	return s.Certificates[:min(len(s.Certificates), maxCertificates)]
 }

@@ -41,11 +41,11 @@ func (s Status) processConditions() (list health.List) {
 	return slices.Concat(list, s.conditionsOf(s.VIPProcess, vip), s.conditionsOf(s.StreamProcess, stream))
 }
 
-// processKind holds the texts and the code in which the conditions of the two helper processes differ.
+// processKind holds what differs between the conditions of the two helper processes.
 type processKind struct {
 	name, unit                   string
-	unreachable                  health.Code
-	upgradeAdvice, upgradeRemedy string // for an outdated process: the end of the message, and the suggested command
+	unreachable                  health.Code // the code of the condition for a process that does not respond
+	upgradeAdvice, upgradeRemedy string      // for an outdated process: the end of the message, and the suggested command
 }
 
 // conditionsOf returns the conditions of one helper process. p is nil if the process neither runs nor is needed.
@@ -58,12 +58,14 @@ func (s Status) conditionsOf(p *Process, kind processKind) (list health.List) {
 	case p.Version != s.Version:
 		c := health.New(health.ProcessOutdated, "the %s is version %s, and the daemon is %s: %s",
 			kind.name, cmp.Or(p.Version, "0.2 or older"), s.Version, kind.upgradeAdvice)
-		list = append(list, c.About(kind.unit).WithRemedy(kind.upgradeRemedy))
+		list = append(list, c.About(kind.unit).WithRemedy(kind.upgradeRemedy)) // About sets the subject of the condition.
 	}
-	if len(s.Conditions) == 0 { // only a daemon of release 0.4 or older sends faults without their conditions
+	// A daemon normally sends the process's faults as conditions too. A daemon of release 0.4 or older sends no conditions, so create them
+	// from the messages.
+	if len(s.Conditions) == 0 {
 		for _, fault := range p.Faults {
 			c := health.New(health.Unknown, "%s", fault).WithRemedy("journalctl -u " + kind.unit + " -n 50")
-			c.Degrades = true
+			c.Degrades = true // makes `headgate status` exit with 1
 			list = append(list, c)
 		}
 	}

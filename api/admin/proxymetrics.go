@@ -28,8 +28,9 @@ import (
 //   - The counters of routes and upstreams, with one compact line for each. The daemon expands a route's line into about 30 series.
 //   - All other metrics (Report.Text), which are already in Prometheus's text format.
 //
-// The daemon has two ways to respond. It streams the text format, which needs little memory. For protobuf and OpenMetrics, it must first
-// parse all series into metric families, the Prometheus library's type for all series of one name.
+// The daemon responds in one of two ways. If the scraper asks for the text format, the daemon streams the series, which needs little
+// memory. For protobuf and OpenMetrics, it must first parse all series into metric families. A family is the Prometheus library's type for
+// all series of one name.
 
 const (
 	proxyPrefix = proxymetrics.Prefix
@@ -92,7 +93,7 @@ func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, extraColle
 		m.streamText(w, r, gatherers, report)
 		return
 	}
-	m.exemplars.attach(expanded)
+	m.exemplars.attach(expanded) // links histogram buckets to sample traces
 	gatherers = append(gatherers, staticGatherer(expanded, nil))
 	options := promhttp.HandlerOpts{
 		ErrorHandling:     promhttp.ContinueOnError, // An invalid metric family must not hide the other families.
@@ -161,7 +162,7 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, gatherer pr
 	out := io.Writer(buffered)
 	if acceptsGzip(r.Header.Get("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
-		// With the standard library's gzip, compression took 40 % of a large scrape.
+		// This gzip is not the standard library's, with which compression took 40 % of the time of a large scrape.
 		compressor, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
 		defer func() { _ = compressor.Close() }()
 		out = compressor
@@ -176,7 +177,8 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, gatherer pr
 
 // expandReport writes the series of the routes and upstreams in the text format, followed by the translator's output.
 func (m *Metrics) expandReport(out io.Writer, report proxymetrics.Report) {
-	// Normally, fetchProxyReport has parsed report.Text, and the response includes it already. It skips an oversized text.
+	// Normally, fetchProxyReport has parsed report.Text into metric families, which are written elsewhere. A text that was too large to parse
+	// is passed on here, as it is.
 	if len(report.Text) > maxParsedBytes {
 		_, _ = out.Write(report.Text)
 	}

@@ -35,7 +35,8 @@ func (r Reconfiguration) Changed() bool {
 type Acceptance struct {
 	// Held is the mass deletion that is now applied, or nil if none was held back.
 	Held *Held `json:"held"`
-	// Endpoints is the number of endpoints that get traffic again. They were quarantined because the cluster might have been rebuilt.
+	// Endpoints is the number of endpoints that get traffic again. The daemon had stopped using them because the cluster might have been
+	// rebuilt, in which case their IP addresses could belong to other pods.
 	Endpoints int `json:"endpoints,omitempty"`
 	// Dismissed is true if the command only cleared a warning about a deletion that had already been applied.
 	Dismissed bool `json:"dismissed,omitempty"`

@@ -44,7 +44,7 @@ func Open(ctx context.Context, runtimeDir string) (*Socket, error) {
 	if err := os.Mkdir(dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("make the folder of the admin socket: %w", err)
 	}
-	if err := os.Chmod(dir, 0o750); err != nil { // the group of the folder may ask for the status
+	if err := os.Chmod(dir, 0o750); err != nil { // The folder may have existed with another mode. Its group may ask for the status.
 		return nil, fmt.Errorf("protect the folder of the admin socket: %w", err)
 	}
 	s, err := socket.Open(ctx, path, lockPath(path))

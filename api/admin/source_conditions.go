@@ -7,7 +7,7 @@ import (
 	"headgate/internal/health"
 )
 
-// caRotated is the end of a message that begins with the name of a cluster.
+// caRotated is the text of the condition ClusterCARotated. The message puts the cluster in front of it, as in "cluster eu has published…".
 const caRotated = "has published a new CA, which this host now trusts; " +
 	"replace the kubeconfig before the old CA and the old ServiceAccount key are removed"
 
@@ -15,7 +15,7 @@ const caRotated = "has published a new CA, which this host now trusts; " +
 // The source is a cluster or folders of manifests. With several clusters, it is the "home" cluster, which defines the routes.
 func (s Status) sourceConditions() (list health.List) {
 	if c, found := s.Source.condition(); found {
-		// A lower health grade makes the host hand its virtual IP addresses to a healthier host.
+		// LoweringGrade makes the condition lower the host's health grade, so that the host hands its virtual IP addresses to a healthier host.
 		if s.Source.Failing() {
 			c = c.LoweringGrade(s.Source.Error)
 		}
@@ -57,8 +57,9 @@ func (s Source) describeMissingPermissions() string {
 }
 
 // condition returns the reason why the source is not being read correctly. It returns false if there is no fault.
-// Synced is true once the source has been read completely. Failing becomes true with the first failed request, and Healthy becomes
-// false only some seconds later.
+//
+// Synced is true once the source has been read completely. Failing() is true from the first failed request on. Healthy becomes false only
+// when the failures have lasted for some seconds.
 func (s Source) condition() (health.Condition, bool) {
 	switch {
 	case !s.Synced && !s.Healthy && s.Error != "":
@@ -97,6 +98,7 @@ func (s Status) servedStateConditions() (list health.List) {
 	}
 	// The state log is the file from which nginx restores its routes when it starts.
 	if s.LastKnownGood {
+		// LastKnownGoodState formats itself as the rest of the sentence.
 		list.Add(health.ServingLastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	}
 	return list
@@ -123,7 +125,8 @@ func (c Cluster) conditions() (list health.List) {
 	if c.Home {
 		return list // sourceConditions also makes the remaining checks for the home cluster
 	}
-	// One condition is enough to lower the grade for a failing source, so reuse the first problem if there is one.
+	// A failing source must lower the host's health grade, and one condition is enough for that. Use the first condition in the list, or
+	// create one if the list is empty.
 	if c.Source.Failing() {
 		detail := "cluster " + c.Name + ": " + c.Source.Error
 		if len(list) == 0 {

@@ -30,9 +30,9 @@ type Status struct {
 
 	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normalized sets it.
 	State health.State `json:"state,omitempty"`
-	// Conditions lists the faults of the host. The daemon fills in only those that components and other processes have reported.
-	// More faults follow from the other fields, such as an unreachable proxy. AllConditions returns both kinds, and Normalized stores
-	// that complete list here.
+	// Conditions lists the faults of the host. At first, it has only those that components and other processes have reported to the daemon.
+	// More faults can be derived from the other fields, such as an unreachable proxy. AllConditions returns both kinds, and Normalized stores
+	// that complete list in this field.
 	Conditions health.List `json:"conditions"`
 	// Grade rates the health of the host. A group of hosts prefers the best-graded hosts for its virtual IP addresses (VIPs).
 	Grade grade.Assessment `json:"grade,omitzero"`
@@ -146,8 +146,9 @@ type Source struct {
 	// PreviousKubeconfig is true if someone has replaced the kubeconfig on disk with one that does not work. The daemon still reads the
 	// cluster with the previous one, which it has in memory. Healthy is false anyway, because a restart would lose that connection.
 	PreviousKubeconfig bool `json:"previousKubeconfig,omitempty"`
-	// A host that serves several clusters saves a copy of the main cluster's objects. If that cluster is unreachable when the daemon
-	// starts, the daemon uses the copy. StoredAt then says when the copy was saved, or StoredCopyError says why it cannot be used.
+	// A host that serves several clusters saves a copy of the objects of the home cluster, which defines the routes. If that cluster is
+	// unreachable when the daemon starts, the daemon uses the copy. StoredAt then says when the copy was saved. If the copy cannot be used,
+	// StoredCopyError says why.
 	StoredAt        time.Time `json:"storedAt,omitzero"`
 	StoredCopyError string    `json:"storedCopyError,omitempty"`
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
@@ -212,8 +213,8 @@ type Worker struct {
 	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
 
-// hungAfter is how long a worker may go without reporting before it counts as hung. A worker that exits stops reporting too, but
-// the proxy removes it from the list before this time has passed.
+// hungAfter is how long a worker may go without reporting before it counts as hung. A worker that exits is not mistaken for a hung one,
+// because the proxy removes it from the list of workers sooner than this.
 const hungAfter = 15 * time.Second
 
 // StateLog is the pushed state on disk, from which the proxy starts without the daemon.

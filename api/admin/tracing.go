@@ -10,7 +10,8 @@ import (
 )
 
 // Tracing holds the statistics of the trace exporter since the daemon started.
-// RejectedSpans counts spans, and Retries counts deliveries. All other numbers count traced requests.
+// RejectedSpans counts spans, and Retries counts deliveries to the receiver. All other numbers count traced requests. The help texts in
+// tracingMetrics explain each number.
 type Tracing struct {
 	Exported        uint64 `json:"exported"`
 	DroppedByProxy  uint64 `json:"droppedByProxy"`
@@ -56,8 +57,8 @@ type Exemplar struct {
 
 // Exemplars links the histogram of request durations to traces.
 type Exemplars struct {
-	// Enabled reports whether exemplars are on. Only then is OpenMetrics offered, the only text format that supports them.
-	// It is not offered otherwise, because it changes bucket labels from le="1" to le="1.0".
+	// Enabled reports whether exemplars are on. The daemon offers the OpenMetrics format only then. Exemplars need that format, but it has a
+	// drawback: it changes bucket labels from le="1" to le="1.0".
 	Enabled func() bool
 	// Find returns the exemplar for one bucket of the series with these labels, if there is one.
 	Find func(labels map[string]string, bucket int) (Exemplar, bool)

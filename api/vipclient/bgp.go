@@ -36,7 +36,7 @@ func FetchBGP(ctx context.Context, p Paths) (BGP, error) { return getJSON[BGP](c
 // in effect, and the command that applies it. Both results are empty if everything is in effect.
 func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	const restart = "systemctl restart headgate-vip"
-	plan := c.BGPPlan()
+	plan := c.BGPPlan() // the configured BGP peers and advertisements
 	runningModes := map[string]speaker.Mode{}
 	for _, v := range s.VIPs {
 		runningModes[v.Name] = v.Mode
@@ -45,7 +45,7 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	for _, configured := range c.VIP.All() {
 		wanted := configured.Mode(plan)
 		actual := runningModes[configured.Name]
-		// The two modes have different types, so compare them value by value.
+		// wanted and actual have different Go types, so they cannot be compared directly.
 		byAllDiffers := (wanted == bgpconfig.All) != (actual == speaker.ByAll)
 		byOwnerDiffers := (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner)
 		if byAllDiffers || byOwnerDiffers {
@@ -53,7 +53,8 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 		}
 		delete(runningModes, configured.Name)
 	}
-	// The VIPs that remain in the map are not configured. Only those that the process has created for pools may still be announced.
+	// Look for VIPs that the process still announces, although they are not configured. Those are the ones that remain in runningModes. The
+	// VIPs that the process has created for pools are never in the configuration, so they are fine.
 	for _, v := range s.VIPs {
 		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.
 		hasBGPSettings := !plan.Empty()
@@ -63,11 +64,12 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
+	// Each BGP peer that is configured for this host must have a session.
 	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool { return !s.hasBGPSessionWith(p) })
 	switch {
 	case !lacksPeer:
 		return "", ""
-	case s.RoutesOnly: // The process only manages routes to pods.
+	case s.RoutesOnly: // The process was started in a mode in which it only manages IP routes to pods, so a reload is not enough.
 		return "the VIP process was started before VIPs or pools were configured, so it has no BGP peers", restart
 	}
 	return "the VIP process does not have the BGP peers of the configuration yet", "headgate reload"

@@ -73,7 +73,7 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	code, text, err := send(ctx, socket.Request{
 		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + name, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
 	})
-	// The caller has given up waiting, for example with Ctrl-C, but the drain continues in the VIP process.
+	// A drain that waits for the hook can take long. If the caller gives up, for example with Ctrl-C, the drain continues in the VIP process.
 	if hookTime > 0 && err != nil && ctx.Err() != nil {
 		return "", fmt.Errorf("%w yet: the drain is still waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
 	}
@@ -90,8 +90,8 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	return done.Message, nil
 }
 
-// extraDrainTimeout returns the additional time that a drain needs if vip.hook is set. That script moves a cloud's floating IP.
-// The drain waits for the script, and moves the VIPs back if it fails.
+// extraDrainTimeout returns the additional time that a drain needs if the setting vip.hook names a script. Such a script moves a cloud's
+// floating IP. The drain waits for the script, and moves the VIPs back if the script fails.
 func extraDrainTimeout(ctx context.Context, p Paths) time.Duration {
 	status, err := FetchStatus(ctx, p)
 	if err != nil || status.Hook == nil { // Ignore an error here, because the drain request will report it.
@@ -103,6 +103,7 @@ func extraDrainTimeout(ctx context.Context, p Paths) time.Duration {
 // callTimeout is longer than MoveTimeout, so that the process has time to report a failed move.
 const callTimeout = MoveTimeout + 5*time.Second
 
+// call sends an HTTP request to the socket of the VIP process, and returns the status code and the body of the response.
 func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {
 	return send(ctx, socket.Request{Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: callTimeout})
 }

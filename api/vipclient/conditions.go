@@ -61,7 +61,7 @@ func (s Status) ownConditions() (list health.List) {
 		if v.Released && v.Owner != "" {
 			condition = health.New(health.VIPReleased, "%s", condition.Message)
 		}
-		list = append(list, condition.About(v.Name))
+		list = append(list, condition.About(v.Name)) // About sets the subject of the condition.
 	}
 	list = append(list, s.failingHooks()...) // failures of vip.hook, the script that makes a hosting provider route a VIP
 	if !s.Ready {
@@ -93,8 +93,9 @@ func (s Status) poorHealthCondition() health.Condition {
 
 // vipCondition explains why a VIP gets no traffic, or why this host could not take it. It returns false if there is nothing to report.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
-	// The addresses of Services are added to a VIP at run time. If another machine already uses such an address, it is listed in Occupied
-	// instead of Addresses. Services.conditions reports those conflicts, so a VIP that is left without addresses needs no second report.
+	// The addresses of Services are added to a VIP at run time. If another machine already uses such an address, the VIP lists it in Occupied
+	// instead of Addresses. The conditions of the Services report that conflict. So a VIP that has lost all its addresses in this way needs no
+	// second report.
 	if len(v.Occupied) > 0 && len(v.Addresses) == 0 {
 		return health.Condition{}, false
 	}
@@ -141,8 +142,9 @@ func (s Status) memberConditions() (list health.List) {
 		}
 		list = append(list, c.About(string(m.Host)))
 	}
-	// A VIP normally has a short lifetime in the kernel, so that it disappears if the VIP process dies and a member takes over.
-	// The process switches to a long lifetime when no member could take over. On a host without members, that is expected.
+	// The kernel normally holds a VIP with a short lifetime, so that the address disappears if the VIP process dies and a member takes over.
+	// The process switches to a long lifetime when no member could take over, so a long lifetime reveals the lack of a standby. That is a
+	// fault only if the host has members at all.
 	lacksStandby := s.HasLongLifetime
 	if lacksStandby && len(s.Members) > 0 {
 		list.Add(health.NoStandby, "no other host could take over")
@@ -175,7 +177,7 @@ func StateOf(m speaker.MemberStatus) health.State {
 	switch {
 	case !m.Alive:
 		return health.Down
-	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0: // Level 0 is the best health grade.
+	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0: // m.Grade is the member's self-assessment; level 0 is the best.
 		return health.Degraded
 	case m.Draining:
 		return health.Drained

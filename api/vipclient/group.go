@@ -40,6 +40,7 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 
 // Call sends a request to the daemon of one host, and returns its response.
 func (g Group) Call(ctx context.Context, host string, request []byte) ([]byte, error) {
+	// relay posts the message to the local VIP process. If the other host has failed, reply.Error has the text of err.
 	reply, err := relay(ctx, g.Paths, MessagePath, Message{Host: host, Topic: g.Topic, Text: request})
 	// Errors cross the socket as text, so restore this sentinel error for errors.Is.
 	if reply.Error == gossip.ErrOlderRelease.Error() {

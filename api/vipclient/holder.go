@@ -20,7 +20,8 @@ type HolderRequest struct {
 	Question []byte     `json:"question"`
 }
 
-// RelayResponse is the response to a request that the VIP process has passed to another host. Answer is the payload from that Host.
+// RelayResponse is the response to a request that the VIP process has passed to another host. Host is the name of that host, and Answer is
+// the payload of its response.
 type RelayResponse struct {
 	Host   string `json:"host,omitempty"`
 	Answer []byte `json:"answer,omitempty"`
@@ -35,7 +36,8 @@ func CallHolder(ctx context.Context, p Paths, vip netip.Addr, request []byte) (h
 	return reply.Host, reply.Answer, err
 }
 
-// relay posts a request to the local VIP process, which passes it to another host, and returns that host's response.
+// relay posts a request to the local VIP process, which passes it to another host, and returns that host's response. p locates the Unix
+// socket of the VIP process, and path is a URL path on that socket.
 func relay(ctx context.Context, p Paths, path string, request any) (reply RelayResponse, err error) {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -45,7 +47,7 @@ func relay(ctx context.Context, p Paths, path string, request any) (reply RelayR
 	switch {
 	case err != nil:
 		return reply, errors.New("the VIP process does not answer: systemctl start headgate-vip")
-	case code != http.StatusOK || json.Unmarshal(text, &reply) != nil:
+	case code != http.StatusOK || json.Unmarshal(text, &reply) != nil: // A process that knows the path reports its errors in reply.Error.
 		return RelayResponse{}, errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
 	case reply.Error != "":
 		return RelayResponse{Host: reply.Host, Error: reply.Error}, errors.New(reply.Error)

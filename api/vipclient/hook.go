@@ -35,7 +35,8 @@ func (s Status) assignments() []floating.Assignment {
 	return s.Hook.Assignments
 }
 
-// failingHooks returns a condition for each failing hook. A failure on another host is reported as a fault of that host.
+// failingHooks returns a condition for each VIP whose hook fails. The hook runs on the VIP's owner. If that is another host, the failure is
+// reported as a fault of that host. An assignment formats itself as a sentence, and About sets the subject of the condition.
 func (s Status) failingHooks() (list health.List) {
 	for _, assignment := range s.assignments() {
 		switch {

@@ -8,9 +8,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// HostConditions returns the conditions that the process for virtual IP addresses (VIPs) adds to `headgate status`, given the host's
-// configuration c. Besides the faults from AllConditions, it includes temporary states that `headgate status --wait` must wait out,
-// such as a VIP that is not announced yet.
+// HostConditions returns the conditions that `headgate status` shows for the VIP process, which manages virtual IP addresses (VIPs). s is
+// the status of that process, and c is the host's configuration. Besides the faults from AllConditions, the result includes temporary
+// states that `headgate status --wait` must wait out, such as a VIP that is not announced yet.
 func (s Status) HostConditions(c config.Config) (list health.List) {
 	if s.StartedWithoutVIPs(c) {
 		list.Add(health.VIPRestartNeeded,
@@ -34,7 +34,8 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 func (s Status) pendingVIPs() (list health.List) {
 	for _, v := range s.VIPs {
 		_, hasFault := s.vipCondition(v)
-		// Servers lists the hosts that announce the VIP by BGP, or are joining them. s.Host is this host.
+		// v.Servers lists the hosts that announce the VIP by BGP, or are about to. s.Host is this host. In the state Init, it is still waiting to
+		// hear from the other hosts.
 		joining := slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})
 		aboutToAnnounce := v.State == speaker.Init || joining
 		releasedToOtherHost := v.Released && v.Owner != "" // the administrator has told this host to give the VIP up

@@ -7,10 +7,10 @@ import (
 	"headgate/vip/speaker"
 )
 
-// EdgeHostAt returns the name of the edge host with this MAC address, if this host has rejected heartbeats from it, for example
-// because of a wrong key. Otherwise it returns "". The name comes from the rejected heartbeats, so it is not authenticated.
+// EdgeHostAt returns the name of the edge host that has this MAC address, or "" if it is unknown. The name is only known if this host has
+// rejected heartbeats from that address, for example because of a wrong key. It comes from those heartbeats, so it is not authenticated.
 func (s Status) EdgeHostAt(mac string) string {
-	// Search the rejected senders from the end of the list. Each has its MAC address, and the host name that its packets claim.
+	// From is the sender's MAC address, and ClaimedHost is the host name in its packets. If several entries match, the last one wins.
 	for _, sender := range slices.Backward(s.RejectedSenders) {
 		if sender.From == mac && sender.ClaimedHost != "" {
 			return sender.ClaimedHost

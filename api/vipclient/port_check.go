@@ -38,7 +38,7 @@ type Attempt struct {
 	Outcome Outcome `json:"outcome"`
 }
 
-// Tried reports whether a packet was sent.
+// Tried reports whether a packet was sent. It is false if the test of this port was skipped.
 func (a Attempt) Tried() bool { return a.Outcome == Open || a.Outcome.Failed() }
 
 // Target is a TCP port of an edge host, either on its own address or on a virtual IP address (VIP).
@@ -49,7 +49,8 @@ type Target struct {
 	Host string `json:"host"`
 }
 
-// DaemonListeners returns the addresses on which the daemon serves the admission webhook and metrics.remote to other machines.
+// DaemonListeners returns the addresses on which the daemon listens for other machines: that of the admission webhook, and that of the
+// metrics (the setting metrics.remote).
 func DaemonListeners(c config.Config) (list []Target) {
 	for _, l := range []struct {
 		listen string
@@ -84,7 +85,8 @@ const (
 	RemoteMetrics Use = "remoteMetrics"
 )
 
-// Outcome is the result of an attempt to connect. Its values are sent between hosts and shown to users.
+// Outcome is the result of an attempt to connect. Its values are sent between hosts and shown to users. If the port could not be tested,
+// the value is a text with the reason, such as "it has no route to the address".
 type Outcome string
 
 // The outcomes of a connection that was tried.

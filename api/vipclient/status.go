@@ -83,11 +83,11 @@ type Routes struct {
 // Services summarizes the forwarding of TCP and UDP Services.
 type Services struct {
 	// InKernel is the number of ports that the kernel forwards. Addresses is the number of Service addresses.
-	InKernel  int `json:"inKernel"`
-	Addresses int `json:"addresses"`
-	nat.Totals
-	// Pinned concerns direct server return, where a hash assigns each flow to a node. When the nodes change, existing flows are pinned to
-	// their old node so that they do not break. Pinned counts these flows in the whole group.
+	InKernel   int `json:"inKernel"`
+	Addresses  int `json:"addresses"`
+	nat.Totals     // the kernel's counters for all forwarded Services
+	// Pinned counts the pinned flows of the whole group. With direct server return, a hash assigns each flow to a node. When the nodes change,
+	// the existing flows are pinned to their old node, so that they do not break.
 	Pinned int `json:"pinned,omitempty"`
 	// Flushes counts how often another program has removed the nftables rules.
 	Flushes  int                  `json:"flushes"`
@@ -101,8 +101,8 @@ type Services struct {
 	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
 	// Firewalled is the subset of Problems that are caused by a forward chain of this host's firewall.
 	Firewalled []string `json:"firewalled,omitempty"`
-	// OffLink is the first Service address that clients may be unable to reach. Such an address is outside all subnets of this host, and
-	// neither the setting vip.routed nor the address's pool says how its traffic arrives.
+	// OffLink is the first Service address that clients may be unable to reach, or "". That is an address outside all subnets of this host,
+	// for which neither the setting vip.routed nor the address's pool says how the traffic gets to this host.
 	OffLink string `json:"offLink,omitempty"`
 }
 

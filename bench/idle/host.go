@@ -46,13 +46,14 @@ const podNumber = 50
 // host is a simulated gateway host. It runs the processes of headgate's four systemd units: the daemon, nginx, the stream proxy and
 // the VIP manager.
 type host struct {
-	*viplab.Host
-	paths               config.Config // Only StateDir and RuntimeDir are set.
+	*viplab.Host                      // a machine of the virtual network, with its own network namespace and working folder
+	paths               config.Config // the default configuration with this host's StateDir and RuntimeDir, for finding its sockets and ports
 	daemon, stream, vip *labhost.Process
 	nginxMasterPID      int
 }
 
-// startHost starts the four processes without systemd, but with a fake notification socket.
+// startHost starts the four processes on a machine. They run without systemd, but with a fake of its notification socket. The host serves
+// one Ingress, which it reads from a folder of manifests.
 func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *host {
 	t.Helper()
 	h := &host{Host: machine, paths: config.Default()}
@@ -60,14 +61,15 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 	h.paths.RuntimeDir = h.path("run")
 	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
 	serviceManifest := product.Service{Name: "web"}.At(podAddress())
-	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest)
+	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest) // Class gives an IngressClass.
 	settings := fmt.Sprintf(configTemplate,
 		h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
 		h.Name, viplab.Address4(1), viplab.Address4(2), h.KeyFile, // gossip: this host's name, the IPs of hosts 1 and 2, and the key file
 		viplab.Interface, viplab.Web4(), // vip: the network interface and the shared IPv4 address
 	)
-	product.Replace(t, h.path("headgate.yaml"), settings)
+	product.Replace(t, h.path("headgate.yaml"), settings) // writes the file
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
+	// startUnit runs a subcommand of headgate. ProxyVariables returns the environment variables that select the nginx binary.
 	startUnit := func(name string, command ...string) *labhost.Process {
 		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
 		return h.Run(t, name, append(argv, "--config", h.path("headgate.yaml"))...)
@@ -141,7 +143,7 @@ func (h *host) awaitStatus(t testing.TB, description string, condition func(admi
 	}
 }
 
-// awaitVIPs waits until the host is ready, sees the other host as alive, and exactly count VIPs have an owner.
+// awaitVIPs waits until the host is ready, the host sees the other host as alive, and the number of VIPs with an owner equals count.
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {

@@ -21,7 +21,7 @@ type options struct {
 	settle      time.Duration // time to wait before the first measurement
 	window      time.Duration // duration of one measurement
 	windowCount int           // number of measurements
-	memory      bool
+	memory      bool          // measure the memory instead of the idle CPU usage
 }
 
 func main() {
@@ -29,6 +29,8 @@ func main() {
 	if stage.Quick() { // QUICK=1 in the environment asks for a short run.
 		opts.settle, opts.window, opts.windowCount = 4*time.Second, 4*time.Second, 3
 	}
+	// Package stage is the harness of all benchmarks. Main parses the flags, including one for the path of headgate, calls Run, and returns
+	// the exit code.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-idle", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {

@@ -26,9 +26,10 @@ type measurements struct{ ingressOnly, withService []hostCosts }
 
 // measure starts headgate on two simulated hosts that share virtual IPs, and measures how much CPU they use without any traffic.
 func measure(ctx context.Context, _ *stage.Stage, opts options) (results measurements, err error) {
+	// The test helpers need a testing.TB. RunWithTB provides one, and returns its failures as an error.
 	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-		lab := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
-		lab.NewPods(t, podNumber) // a single pod; podNumber is the last octet of its address
+		lab := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}}) // a virtual network, with a network namespace for each host
+		lab.NewPods(t, podNumber)                                      // a single pod; podNumber is the last octet of its address
 		hosts := []*host{startHost(t, opts.headgate, lab.Hosts[0], idleWorkers), startHost(t, opts.headgate, lab.Hosts[1], idleWorkers)}
 		results.ingressOnly = opts.measureHosts(t, hosts, 1) // The hosts start with one virtual IP.
 		service := product.Service{Name: "database", Port: 5432, Spec: "type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer"}
@@ -60,7 +61,7 @@ func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostC
 		for hostIndex, usageByUnit := range readUsage(t, pids) {
 			for unitIndex, atEnd := range usageByUnit {
 				atStart := before[hostIndex][unitIndex]
-				c := &all[hostIndex][unitIndex]
+				c := &all[hostIndex][unitIndex] // The last index is that of the sum, both here and in usageByUnit.
 				c.percent = append(c.percent, 100*(atEnd.cpu-atStart.cpu).Seconds()/seconds)
 				c.wakeUps = append(c.wakeUps, float64(atEnd.wakeUps-atStart.wakeUps)/seconds)
 			}

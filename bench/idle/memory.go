@@ -25,8 +25,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The memory benchmark serves a typical site with 200 routes. nginx switches to another worker after every 16 connections, so 512
-// clients are enough to reach 32 workers.
+// The memory benchmark serves a typical site with 200 routes. Each nginx worker must get some traffic. nginx switches to another worker
+// after every 16 connections, so 512 clients are enough to reach 32 workers.
 const (
 	siteHosts         = 40
 	pathsPerHost      = 5
@@ -34,7 +34,8 @@ const (
 	requestsPerClient = 10
 )
 
-// hostManifests takes a name, a certificate chain and a key. It ends in "paths:", to which one pathManifest is appended per path.
+// hostManifests is a format string for the Secret and the Ingress of one host. Its arguments are the host's name, a certificate chain and a
+// key. It ends in "paths:", and one pathManifest is appended for each path.
 const hostManifests = `---
 apiVersion: v1
 kind: Secret
@@ -54,6 +55,7 @@ spec:
       paths:
 `
 
+// pathManifest is a format string for one path of that Ingress. Its arguments are the path's number and the name of the Service.
 const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}\n"
 
 // reportMemory measures and prints the memory of each of headgate's systemd units, with 4 and with 32 nginx workers.
@@ -65,6 +67,7 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 	result := map[string]int64{}
 	for _, workers := range []int{4, 32} {
 		var sizes []int64
+		// The test helpers need a testing.TB. RunWithTB provides one, and returns its failures as an error.
 		err := stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 			sizes = measureMemory(t, opts.headgate, workers)
 		})
@@ -91,10 +94,13 @@ func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
 }
 
-// measureMemory returns the proportional set size (PSS) of each unit in bytes, followed by their sum. PSS divides a shared page among
-// all processes that map it. So only one host runs, and it uses a private copy of the binary.
+// measureMemory returns the proportional set size (PSS) of each unit in bytes, in the order of unitNames, followed by their sum.
+//
+// PSS divides a shared page among all processes that map it, so other processes with the same binary would lower the result. Only one host
+// runs for that reason, and it uses a private copy of the binary.
 func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
-	// The lab is a virtual Ethernet of network namespaces. It has the gateway host "a", and Join adds a machine for the backend.
+	// The lab is a virtual Ethernet of network namespaces. It has the gateway host "a". Join adds a machine for the backend, whose IP address
+	// ends in podNumber.
 	lab := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
 	servePod(t, lab.Join(t, podNumber))
 	ownBinary := product.PublicDir(t) + "/headgate"
@@ -151,7 +157,7 @@ func siteManifests(t testing.TB) string {
 		for path := range pathsPerHost {
 			fmt.Fprintf(&text, pathManifest, path, name)
 		}
-		text.WriteString(product.Service{Name: name}.At(podAddress()))
+		text.WriteString(product.Service{Name: name}.At(podAddress())) // the manifests of a Service whose only endpoint is the pod
 	}
 	return text.String()
 }

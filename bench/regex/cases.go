@@ -8,11 +8,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// regexCase is a hostname with regular expressions, and a request path that makes them run for a long time.
+// regexCase is one case of the benchmark: a host with regular expressions, and a request path that makes them run for a long time. A case
+// has either pathRegexes or a condition.
 type regexCase struct {
-	key, requestPath string
+	key, requestPath string   // key names the case in the report, and gives its hostname
 	pathRegexes      []string // Ingress paths, which are anchored at the start
-	condition        string   // regex for an nginx snippet, which is searched for anywhere in the path
+	condition        string   // a regex for an `if` in an nginx snippet, which is searched for anywhere in the path
 }
 
 func (c regexCase) host() string { return strings.ReplaceAll(c.key, "_", "-") + ".test" }
@@ -20,7 +21,8 @@ func (c regexCase) host() string { return strings.ReplaceAll(c.key, "_", "-") + 
 // cases returns two realistic ("harmless") cases for comparison, followed by patterns that backtrack heavily. The request paths look
 // like "/aaa…a-0b". The patterns can split the run of "a" in many ways, and each attempt fails at the "-" before the digit.
 func cases() []regexCase {
-	// The paths end in a digit and "b", because PCRE fails immediately if a character that the pattern requires is absent.
+	// The patterns require a digit, and some also a "b". The paths must contain both, because PCRE would fail at once if a required character
+	// were absent.
 	long := "/" + strings.Repeat("a", 8000) + "-0b"
 	short := "/" + strings.Repeat("a", 250) + "-0b"
 	var manyPatterns, words []string
@@ -38,7 +40,7 @@ func cases() []regexCase {
 		{key: "scans_of_a_short_path", requestPath: short, pathRegexes: []string{"/a*?a*?a*?[a-z]*[0-9]"}},
 		{key: "lookaheads", requestPath: long, pathRegexes: []string{"/a*?" + strings.Repeat("(?=[a-z]*-)", 20) + "[0-9]"}},
 		{key: "back_references", requestPath: long, pathRegexes: []string{`/(a*)a*?\1[0-9]`}},
-		{key: "search", requestPath: long[:2000] + "-0b", condition: "a*?[a-z]*[0-9]"},
+		{key: "search", requestPath: long[:2000] + "-0b", condition: "a*?[a-z]*[0-9]"}, // a shorter path of the same form
 		{key: "search_of_a_short_path", requestPath: short, condition: "a*?a*?[a-z]*[0-9]"},
 		{key: "many_patterns", requestPath: short, pathRegexes: manyPatterns},
 	}

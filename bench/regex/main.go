@@ -43,13 +43,16 @@ func main() {
 	if stage.Quick() {
 		opts.repeats = 3
 	}
+	// Package stage is the harness of all benchmarks. Main parses the flags, calls measure, passes the results to report, and returns the exit
+	// code.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-regex", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-// measure starts backends and a gateway, and times every case. A case is a host with regex paths, plus the request that is sent to it.
+// measure starts backends and a gateway, and times every case. A case is a host with regular expressions, plus the request that is sent to
+// it.
 func measure(ctx context.Context, s *stage.Stage, opts options) ([]caseResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var backends errgroup.Group
@@ -64,7 +67,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]caseResult, e
 	var rows []caseResult
 	for _, c := range cases() {
 		r := caseResult{key: c.key}
-		stallMs := make([]float64, 1+opts.repeats)
+		stallMs := make([]float64, 1+opts.repeats) // one warm-up request, and then the measured ones
 		for i := range stallMs {
 			if r.status, stallMs[i], err = measureStall(ctx, gateway, "http://"+c.host()+c.requestPath); err != nil {
 				return nil, fmt.Errorf("%s: %w", c.key, err)

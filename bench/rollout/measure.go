@@ -32,9 +32,9 @@ const (
 
 // measurements holds the request statistics from all rollouts, and the number of nginx reloads.
 type measurements struct {
-	load.Segment
-	rollouts int
-	reloads  uint64
+	load.Segment // the numbers of requests and failures, and the latencies
+	rollouts     int
+	reloads      uint64
 }
 
 // measure counts the requests that fail during rolling updates of a Deployment behind headgate.
@@ -55,6 +55,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	if err := deploy(ctx, c, opts); err != nil {
 		return measurements{}, err
 	}
+	// edge.Start starts headgate, and waits until this function accepts the daemon's status.
 	servesAllPods := func(status admin.Status) error {
 		if status.Counts.Routes != 1 || status.Counts.Endpoints != int(opts.replicas) || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d peers, problems: %v", status.Counts.Routes, status.Counts.Endpoints, status.Problems)
@@ -82,6 +83,7 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 			return response.Status == 200 && strings.HasPrefix(response.Body, imagePrefix)
 		},
 	})
+	// The generator keeps sending requests in the background. The loop counts them after each rollout.
 	results := measurements{}
 	for results.Requests < opts.requests && err == nil {
 		results.rollouts++

@@ -61,7 +61,8 @@ type trafficKind struct {
 	useHTTP2          bool
 }
 
-// startClients starts the traffic to a pair of gateway hosts that serve the applications of a site. rateFactor scales all request rates.
+// startClients starts the traffic to two gateway hosts that share a virtual IP. The site s provides the hostnames of the applications that
+// they serve. rateFactor scales all request rates.
 func startClients(t testing.TB, gateways *pair, s *site, rateFactor float64) *clients {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &clients{cancel: cancel}
@@ -90,7 +91,7 @@ func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *pai
 		Wrap: func(transport *http.Transport) http.RoundTripper {
 			transport.ForceAttemptHTTP2 = kind.useHTTP2
 			transport.IdleConnTimeout = waitTimeout
-			return browser{transport}
+			return browser{transport} // adds the headers that a browser would send
 		},
 	}
 	// Wait for the port to work. A LoadBalancer Service is only served once a gateway has written an address into the Service's status.
@@ -104,14 +105,14 @@ func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *pai
 
 // startWebSockets opens WebSockets through all ports, including the forwarded TCP ports. An HTTP client may hide a broken connection
 // by retrying, but a WebSocket reveals each one.
-func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
+func (c *clients) startWebSockets(ctx context.Context, t testing.TB, gateways *pair) {
 	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
 		stats := c.addStats(fmt.Sprint("WebSockets to port ", port))
 		for range webSocketsPerPort {
 			c.webSocketLoops.Go(func() {
 				// Reconnect after a random pause. Wait returns an error once ctx is canceled.
 				for stage.Wait(ctx, randomBelow(time.Second)) == nil {
-					p.runWebSocket(ctx, port, func(err error) { stats.record(t, err) })
+					gateways.runWebSocket(ctx, port, func(err error) { stats.record(t, err) })
 				}
 			})
 		}
@@ -154,6 +155,7 @@ func randomChoice[T any](list ...T) T { return list[randomBelow(len(list))] }
 func tcpServiceURL(int64) string { return "http://pod/?size=1024" }
 
 // randomURLs returns a generator of URLs with a random host, a unique path and a random response size.
+// Each application has its own Ingress, and the hostname NAME.test. The query parameter "size" tells the pod how many bytes to return.
 func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
 		name := randomChoice(s.ingressNames...)
@@ -169,7 +171,8 @@ func (s *site) randomURLs(scheme string) func(int64) string {
 	}
 }
 
-// browser is a transport that adds credentials, an Origin and a cookie to each request, and turns one request in twenty into a POST.
+// browser is a transport that imitates a browser. It adds the password, the Origin and a cookie, for the Ingresses that use basic
+// authentication, CORS or sticky sessions. It turns one request in twenty into a POST, and fails if HTTP/2 was wanted but not used.
 type browser struct{ *http.Transport }
 
 func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -202,7 +205,7 @@ func convertToPOST(r *http.Request) {
 
 // runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
 func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
-	name := fmt.Sprintf("h%d.test", randomBelow(plainHostCount))
+	name := fmt.Sprintf("h%d.test", randomBelow(plainHostCount)) // h0, h1 and so on are the Ingresses without special features
 	// The end of the test must not interrupt the dial, because that would be counted as a failure.
 	dialCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()

@@ -51,22 +51,23 @@ func residentBytes(pid int) (bytes int64) {
 	return int64(status.RssAnon + status.RssShmem)
 }
 
-// growth compares the first and the last window of the period between from and to, for each process.
+// growth compares two time windows for each process: the window that starts at from, and the window that ends at to. Both times count from
+// the start of the measurement.
 func (s *samples) growth(from, to, window time.Duration) []growth {
 	var all []growth
 	for _, name := range slices.Sorted(maps.Keys(s.byProcess)) {
 		list := s.byProcess[name]
-		pidCount := map[int]bool{}
+		seenPIDs := map[int]bool{}
 		for _, reading := range list {
 			if reading.at >= from {
-				pidCount[reading.pid] = true
+				seenPIDs[reading.pid] = true
 			}
 		}
 		all = append(all, growth{
 			process:  name,
 			before:   meanBytesBetween(list, from, from+window),
 			after:    meanBytesBetween(list, to-window, to),
-			pidCount: len(pidCount),
+			pidCount: len(seenPIDs),
 		})
 	}
 	return all

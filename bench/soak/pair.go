@@ -46,6 +46,7 @@ type pair struct {
 //   - the stream process, which proxies TCP and UDP
 //   - the VIP process, which agrees with the other host on which of them holds the VIP
 type host struct {
+	// viplab.Host is a machine of the virtual network. It provides Name, Namespace (its network namespace) and Dir (its working folder).
 	*viplab.Host
 	binary     string // the path of headgate
 	settings   string // the initial content of headgate.yaml
@@ -55,12 +56,12 @@ type host struct {
 // startPair creates the virtual network, in which each machine is a network namespace, and starts the pods and both hosts.
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
-	servePods(t, lab.Join(t, podMachine))
+	servePods(t, lab.Join(t, podMachine)) // Join adds a machine to the network.
 	p := &pair{clientNamespace: lab.Client}
 	for _, labHost := range lab.Hosts {
 		h := &host{Host: labHost, binary: binary}
 		otherHost := lab.Other(labHost)
-		h.start(t, api, viplab.Address4(otherHost.Number))
+		h.start(t, api, viplab.Address4(otherHost.Number)) // Address4(n) is the IP address of machine number n.
 		p.hosts = append(p.hosts, h)
 	}
 	for _, h := range p.hosts {
@@ -78,7 +79,7 @@ func (h *host) start(t testing.TB, api *cluster.Cluster, otherHostIP netip.Addr)
 	product.Replace(t, h.configPath(), h.settings) // writes the file atomically
 	h.vipProcess = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
 	daemonCommand := h.command(t, "run")
-	product.RunWith(t, h.Namespace.Start, daemonCommand, h.Dir())
+	product.RunWith(t, h.Namespace.Start, daemonCommand, h.Dir()) // starts the daemon inside the host's network namespace
 }
 
 // relayToAPIServer makes the API server reachable from the host. The URL has a loopback address, but the host's network namespace has
@@ -92,7 +93,7 @@ func (h *host) relayToAPIServer(t testing.TB, url string) {
 // initialSettings returns the content of headgate.yaml. The VIP appears twice, as %[8]s, because LoadBalancer Services use it too.
 func (h *host) initialSettings(kubeconfig string, otherHostIP netip.Addr) string {
 	stateDir := filepath.Join(h.Dir(), "state")
-	vip := viplab.Web4()
+	vip := viplab.Web4() // the IPv4 address of the VIP named "web"
 	return fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
 runtimeDir: %q
@@ -147,6 +148,7 @@ func (h *host) status(t testing.TB) admin.Status {
 	return s
 }
 
+// reloads returns how often the host has reloaded nginx.
 func (h *host) reloads(t testing.TB) int { return int(edge.Reloads(h.status(t))) }
 
 // processes returns the process IDs by role, such as "daemon" or "nginx worker 1". It fails the test if a process has crashed.
@@ -178,7 +180,7 @@ func activeWorkerPIDs(masterPID int) []int {
 
 // The soak test calls reconfigure, moveVIP and scrape periodically. It passes each of them the number of its earlier calls.
 
-// reconfigure forces an nginx reload, by giving keepAliveRequests a value that it has not had before.
+// reconfigure forces an nginx reload, by giving keepAliveRequests a value that it has not had before: 1001, 1002 and so on.
 func (h *host) reconfigure(t testing.TB, earlierCalls int) {
 	product.Replace(t, h.configPath(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+earlierCalls))
 	h.runHeadgate(t, "reload")
@@ -208,7 +210,7 @@ func (p *pair) scrape(t testing.TB, _ int) {
 	}
 }
 
-// awaitCertificate waits until the gateway presents the certificate for its first DNS name.
+// awaitCertificate waits until the gateway presents the certificate c to a client that asks for c's first DNS name.
 func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 	product.Eventually(t, func() error {
 		conn, err := p.dialTLS(t.Context(), c.Leaf.DNSNames[0])
@@ -234,6 +236,7 @@ func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 
 func vipAddress(port uint16) string { return netip.AddrPortFrom(viplab.Web4(), port).String() }
 
+// dialFrom returns a dial function whose connections start in the network namespace n. n.Do runs a function inside that namespace.
 func dialFrom(n *netns.Namespace) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		err = n.Do(func() error {

@@ -17,7 +17,7 @@ type result struct {
 	Minutes  float64        `json:"minutes"`
 	Requests int            `json:"requests"`
 	Failed   int            `json:"failed"`
-	Events   map[string]int `json:"events"`
+	Events   map[string]int `json:"events"` // how often each kind of change was made during the run
 	// Growth is the memory growth of each process, and MaxGrowth is the highest of these values.
 	MaxGrowth float64            `json:"memory_growth_percent"`
 	Growth    map[string]float64 `json:"growth_percent"`
@@ -27,7 +27,8 @@ type result struct {
 // A "budget" is the highest acceptable value.
 func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	const mebibyte = 1 << 20
-	// The first third of the run is a warm-up. Growth compares a window at the start of the remaining time with a window at its end.
+	// The first third of the run is a warm-up. Memory growth is measured in the other two thirds, by comparing the mean of a time window at
+	// their start with the mean of a window at their end.
 	measuredDuration := opts.duration * 2 / 3
 	heading := figure.Heading{
 		Command: stage.Command("bench-soak"), Machine: stage.Machine(),

@@ -97,12 +97,15 @@ func (s *site) createIngresses(t testing.TB) {
 	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
 	for _, name := range s.ingressNames {
 		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
+		// cluster.Ingress takes the name of the Ingress, the name of its Service, and the paths.
 		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), featureAnnotations()[name])
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
 		product.Must(t, s.api.CreateIngress(t.Context(), ingress))
 	}
 }
 
+// withAnnotations sets the annotations of an Ingress to extra, whose names get the prefix of ingress-nginx. It also turns off the redirect
+// to HTTPS, so that plain HTTP requests reach the pods.
 func withAnnotations(ingress *networkingv1.Ingress, extra annotations) *networkingv1.Ingress {
 	ingress.Annotations = annotations{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
 	for name, value := range extra {
@@ -128,7 +131,7 @@ func (s *site) exposeAsLoadBalancer(t testing.TB, name string, port int32, extra
 }
 
 func (s *site) nextPodIP() string {
-	const addresses = 50_000
+	const addresses = 50_000 // EndpointIP has only this many
 	s.podCount++
 	return cluster.EndpointIP(s.podCount % addresses)
 }
@@ -164,7 +167,7 @@ func (s *site) deletePreview(ctx context.Context, name string) error {
 	if err := s.api.DeleteIngress(ctx, name); err != nil {
 		return err
 	}
-	sliceName := name + "-1"
+	sliceName := name + "-1" // the name that CreateService has given to the Service's EndpointSlice
 	if err := s.api.Client.DiscoveryV1().EndpointSlices(cluster.Namespace).Delete(ctx, sliceName, metav1.DeleteOptions{}); err != nil {
 		return err
 	}
@@ -173,7 +176,7 @@ func (s *site) deletePreview(ctx context.Context, name string) error {
 
 // addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both gateways reload nginx.
 func (s *site) addProfile(t testing.TB, earlierCalls int) {
-	ingress := cluster.Ingress(fmt.Sprint("tuned-", earlierCalls), "h0", "/")
+	ingress := cluster.Ingress(fmt.Sprint("tuned-", earlierCalls), "h0", "/") // routes the path "/" to the existing Service h0
 	const defaultBuffers = 4
 	uniqueBuffers := strconv.Itoa(defaultBuffers + 1 + earlierCalls)
 	product.Must(t, s.api.CreateIngress(t.Context(), withAnnotations(ingress, annotations{"proxy-buffers-number": uniqueBuffers})))
@@ -190,7 +193,7 @@ func (s *site) renewCertificate(t testing.TB, earlierCalls int) *tls.Certificate
 
 // issueCertificate returns a self-signed certificate for the host NAME.test.
 func issueCertificate(t testing.TB, name string) *tls.Certificate {
-	return product.Issue(t, nil, name, name+".test")
+	return product.Issue(t, nil, name, name+".test") // nil means that no CA signs it
 }
 
 func tlsSecret(name string, c *tls.Certificate) *corev1.Secret {

@@ -36,24 +36,24 @@ func (e *event) due() time.Duration { return time.Duration(e.runs+1) * e.interva
 // The run is divided into six windows of equal length. The first two are a warm-up. Memory growth is the difference between the
 // averages of the third and the last window. Every window has opts.reloads reloads and opts.moves VIP moves, so they are comparable.
 func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
-	// The API server is terminated when the thread that started it exits, and Go discards threads that have entered another network
-	// namespace. Lock this thread, so that it is never used for that.
+	// The API server is a child process, which is terminated when the OS thread that started it exits. Go ends any thread that has entered
+	// another network namespace, as the soak test's helpers do. Reserve this thread for this goroutine, so that no such helper runs on it.
 	runtime.LockOSThread()
 	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: opts.testcluster, Priority: stage.NormalPriority})
 	product.Must(t, err)
-	site := newSite(t, api) // the Kubernetes objects that the hosts serve
-	pair := startPair(t, opts.headgate, api)
+	site := newSite(t, api)                  // the Kubernetes objects that the hosts serve
+	pair := startPair(t, opts.headgate, api) // the two gateway hosts
 	clients := startClients(t, pair, site, opts.load)
 	memory := newSamples()
-	steady, reloaded := pair.hosts[0], pair.hosts[1]
+	steady, reloaded := pair.hosts[0], pair.hosts[1] // After the warm-up, only the second host is reloaded.
 
 	const memorySamplesPerWindow = 50
 	sampleMemory := func(t testing.TB, _ int) { memory.take(t, pair.hosts) }
 	renewAndAwaitCertificate := func(t testing.TB, n int) { pair.awaitCertificate(t, site.renewCertificate(t, n)) }
 
-	// new_profiles adds routes with new combinations of proxy settings. That reloads nginx on both hosts, so it only happens four times,
-	// in the first tenth of the run. After that, only the second host is reloaded, because the workers of the first host must live long
-	// enough to show a leak.
+	// The event new_profiles adds routes with new combinations of proxy settings, which reloads nginx on both hosts. It happens only four
+	// times, in the first tenth of the run, because the workers of the steady host must live long enough to show a leak. The event
+	// new_settings reloads only the other host.
 	runEvents(t, opts.duration, results.events, []*event{
 		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
 		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},

@@ -56,8 +56,8 @@ const (
 // Annotation declares an annotation that is parsed directly into Values.
 type Annotation = Of[Values]
 
-// Of declares an annotation that is parsed into a value of type S. Other packages read it as "annotations.Of[S]": a filter such as
-// CORS uses its own settings type as S.
+// Of declares an annotation that is parsed into a value of type S. The name is meant to be read with its package, as in
+// annotations.Of[settings]. A filter such as CORS uses its own settings type as S.
 type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
@@ -69,8 +69,8 @@ type Of[S any] struct {
 	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
 	// it is derived from filter.Kind.Access.
 	RestrictsAccess bool
-	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
-	// or if its own value is empty.
+	// Needs names another annotation that this annotation depends on. If Needs is set, this annotation is ignored when the other annotation is
+	// missing, and also when this annotation's value is empty.
 	Needs string
 	// ImpliesRestriction makes the paths fail closed if the annotation in Needs is missing. For example, an Ingress with auth-secret
 	// but no auth-type was clearly meant to require a password, so merely ignoring auth-secret would expose it.
@@ -139,7 +139,8 @@ func ServiceAnnotations() []Annotation {
 
 // Values are the parsed annotations of one object. The zero value means that none is set.
 type Values struct {
-	// RewriteTarget is empty when it is not set. RewriteURL is set instead for a URL with variables.
+	// RewriteTarget is the value of rewrite-target, and is empty if that is not set. If the value is a URL with variables, it is stored in
+	// RewriteURL instead.
 	RewriteTarget claim.Rewrite
 	RewriteURL    model.Template
 	UseRegex      bool
@@ -206,7 +207,7 @@ type Reader struct {
 	unknownConsequence string                // the end of the message about an unknown annotation
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
 	misplaced     map[string]struct{}
-	adminDefaults preset // the administrator's defaults
+	adminDefaults preset // the values that the administrator has configured for annotations that an object does not set
 	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
 	headgateReader *Reader
 }
@@ -246,7 +247,7 @@ func (r *Reader) Knows(name string) bool { return r.annotationsByName[name].Name
 // Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
 // of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
 func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
-	values := r.defaults()
+	values := r.defaults() // start from the administrator's defaults
 	var faults []Fault
 	for fullName := range annotations {
 		if r.isParsedElsewhere(fullName) {
@@ -281,7 +282,7 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 	name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 	annotation, isKnown := r.annotationsByName[name]
 	if !isKnown || !hasPrefix {
-		// An unknown annotation is a fault unless it belongs to another product.
+		// unknownFault reports the annotation as unknown, unless it belongs to another product.
 		return r.unknownFault(fullName, annotations)
 	}
 	value := annotations[fullName]
@@ -368,8 +369,11 @@ func combinationFault(annotation Annotation, fullName string, values *Values, ea
 // AccessFingerprint returns a text that changes whenever an annotation that restricts access changes, or "" if there are none.
 //
 // After an invalid edit, headgate normally keeps serving the last good version of an Ingress. But suppose that the edit has also added
-// auth-url: the old version would let in clients that the author wants to keep out. So it is only served if the fingerprints are equal.
-// The lists of client IPs are left out, because the old version can be limited to the clients that both versions allow.
+// auth-url: the old version would let in clients that the author wants to keep out. So the old version is only served if both versions have
+// the same fingerprint.
+//
+// The lists of client IPs are not part of the fingerprint. If they have changed, the old version can still be served, limited to the
+// clients that both versions allow.
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {

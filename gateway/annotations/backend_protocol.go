@@ -9,7 +9,7 @@ func protocolOf(value string) model.Protocol {
 	switch value {
 	case "HTTP":
 		return model.ProtocolHTTP
-	case "HTTPS", "AUTO_HTTP": // AUTO_HTTP also sets the flag AutoHTTP, which selects HTTP for requests that came without TLS
+	case "HTTPS", "AUTO_HTTP": // For AUTO_HTTP, the caller also sets the flag AutoHTTP, which selects HTTP for requests without TLS.
 		return model.ProtocolHTTPS
 	case "GRPC":
 		return model.ProtocolGRPC

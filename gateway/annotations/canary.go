@@ -9,7 +9,8 @@ import (
 // a share of the traffic of a main Ingress, and most of its own annotations are ignored. ignoresAccessControl reports whether
 // an ignored annotation restricts access.
 //
-// An invalid value of the annotation "canary" counts as true. Otherwise the Ingress would compete with its main Ingress for the paths.
+// An invalid value of the annotation "canary" counts as true. Otherwise a typo would turn the canary into an ordinary Ingress, which would
+// compete with its main Ingress for the paths.
 func (r *Reader) OfCanary(annotations map[string]string) (effective map[string]string, ignoresAccessControl bool) {
 	value := annotations[r.prefix+"canary"]
 	if strings.TrimSpace(value) == "" {

@@ -16,7 +16,8 @@ type Defaults struct {
 	Deny  []netip.Prefix `json:"Deny,omitempty"`
 }
 
-// Parse reads the administrator's values for annotations, which are named without a prefix. It returns the errors by name.
+// Parse parses the administrator's default values, which texts holds by annotation name without the prefix. It skips empty values and
+// unknown names. The second result has the error for each invalid value.
 func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
 	values := &Values{}
 	errs := map[string]error{}
@@ -55,7 +56,9 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 
 // defaults returns the Values of an object that has no annotations.
 func (r *Reader) defaults() Values {
-	if len(r.adminDefaults.values) == 0 { // fast path: passing &values to a parser would move it to the heap
+	// Fast path for a Reader without default values. It is separate because the variable below is passed to parsers by address, which
+	// allocates it on the heap.
+	if len(r.adminDefaults.values) == 0 {
 		return Values{SourceRanges: r.adminDefaults.ranges}
 	}
 	values := Values{SourceRanges: r.adminDefaults.ranges}
@@ -67,7 +70,8 @@ func (r *Reader) defaults() Values {
 	return values
 }
 
-// AllowListFor returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
+// AllowListFor returns the client IPs that an object with the values v allows. If the object has no IP lists of its own, v still points to
+// the default lists, for which the result is precomputed.
 func (r *Reader) AllowListFor(v *Values) *model.IPAllowList {
 	if v.SourceRanges == r.adminDefaults.ranges {
 		return r.adminDefaults.allowList

@@ -21,8 +21,10 @@ const (
 	maxEjectStatuses = 32
 )
 
-// ejectFamily declares the Service annotations for passive health checks, which temporarily eject failing endpoints. v.balancing()
-// allocates v.Balancing on first use, so the checks that run after Parse can read the field directly.
+// ejectFamily declares the Service annotations for passive health checks, which temporarily eject failing endpoints.
+//
+// Each Parse stores its value through v.balancing(), which allocates v.Balancing on first use. CheckConflict and NoEffectReason are called
+// after Parse, so they can read v.Balancing without a nil check.
 func ejectFamily() []Annotation {
 	return []Annotation{{
 		Name: "eject",

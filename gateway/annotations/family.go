@@ -7,9 +7,9 @@ import (
 
 // Family converts the annotations of one filter, such as enable-cors and cors-max-age, into the form that this package parses.
 //
-// S is the filter's settings type, and Of[S] reads as "an annotation of S". The type Values holds all parsed annotations of one object.
-// Family wraps each callback on S in a callback on Values. For example, the wrapped Parse of cors-max-age takes the CORS settings out
-// of Values, lets the member set the maximum age, and stores the settings again. Get[S] returns them later.
+// S is the filter's settings type, and each member is an annotation whose callbacks work on an S. This package works on the type Values
+// instead, which holds all parsed annotations of one object. So Family wraps each callback. For example, the wrapped Parse of cors-max-age
+// takes the CORS settings out of Values, lets the member set the maximum age, and stores the settings again. Get[S] returns them later.
 //
 // The settings start as a copy of defaults, and only a valid annotation changes them. Unless a member sets another Scope, it applies
 // to the paths of its Ingress.

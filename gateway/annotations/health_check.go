@@ -35,8 +35,8 @@ func (v *Values) ensureHealthCheck() *model.HealthCheck {
 	return balancing.Check
 }
 
-// reasonIfHealthCheckOff explains that an annotation has no effect because health checks are off. Otherwise it returns "".
-// It runs after the annotation was parsed, which has allocated v.Balancing.Check.
+// reasonIfHealthCheckOff explains that an annotation has no effect because health checks are off. Otherwise it returns "". It is only
+// called after that annotation's Parse has allocated v.Balancing.Check, so the field is never nil here.
 func reasonIfHealthCheckOff(v *Values) string {
 	if v.Balancing.Check.Protocol == "" {
 		return `there is no headgate.io/health-check; write it, or remove this one`

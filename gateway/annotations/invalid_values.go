@@ -22,21 +22,22 @@ func (e rangeError) Error() string {
 	return fmt.Sprintf("%s is out of range; write %s from %s to %s", problem.Quote(e.value), e.kind, e.low, e.high)
 }
 
-// Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid, as in
-// ingress-nginx. The receiver, Of[S], is the declaration of an annotation that is parsed into settings of type S.
+// Trim removes the whitespace around a value of the annotation o, as a Reader does before parsing. Booleans are not trimmed, so " true" is
+// invalid, as in ingress-nginx.
 func (o Of[S]) Trim(value string) string {
-	if o.Values == BooleanValues {
+	if o.Values == BooleanValues { // Values is the description of the allowed values, which identifies a boolean annotation.
 		return value
 	}
 	return strings.TrimSpace(value)
 }
 
-// handleParseError returns the fault for a value that could not be parsed. There are three outcomes:
-//   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
-//   - The default is used if the annotation has DefaultIfInvalid, is empty or has no effect, unless it restricts access.
+// handleParseError returns the Fault, which is the report to the user, for a value that could not be parsed. There are three outcomes:
+//   - If the value is above the maximum and the annotation has ClampToMax, the maximum is used.
+//   - If the annotation has DefaultIfInvalid, is empty or has no effect anyway, the default is used. That never applies to an
+//     annotation that restricts access.
 //   - Otherwise the annotation is Invalid.
 //
-// A Fault is the problem report for the user. annotations holds all raw annotations of the object, and into receives parsed values.
+// annotations holds all raw annotations of the object, and into receives parsed values.
 func (r *Reader) handleParseError(annotation Annotation, err error, annotations map[string]string, into *Values) Fault {
 	fullName := r.prefix + annotation.Name
 	var outOfRange rangeError
@@ -69,8 +70,8 @@ func (o Of[S]) invalidFault(fullName string, err error) Fault {
 	}
 }
 
-// genericAmount matches the generic example at the end of an error about a size or duration, for example ` such as "8m"`.
-// That example is removed, because it may be out of range for a particular annotation.
+// genericAmount matches the example at the end of a parser's error about a size or a duration, such as ` such as "8m"`. withExample removes
+// that example, because it is the same for all annotations, and may be out of range for a particular one.
 var genericAmount = regexp.MustCompile(` such as "\d+[a-z]+"$`)
 
 // withExample appends the annotation's example to a parser's error message, unless the message has a specific example already.

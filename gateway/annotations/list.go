@@ -37,6 +37,7 @@ func Entries[S any](parseEntry func(string) (string, error), field func(*S) *Lis
 			words = words[:MaxEntries]
 		}
 		for _, word := range words {
+			// Keep each valid entry once, and remember only the first error.
 			switch parsed, err := parseEntry(word); {
 			case err == nil && !slices.Contains(list.Entries, parsed):
 				list.Entries = append(list.Entries, parsed)

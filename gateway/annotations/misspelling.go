@@ -35,7 +35,7 @@ const maxNameBytes = 63
 // A misspelled access restriction makes the paths fail closed, because ignoring it would open them to everybody.
 // fullName includes the prefix, as in "nginx.ingress.kubernetes.io/auth-ur". annotations holds all annotations of the object.
 func (r *Reader) unknownFault(fullName string, annotations map[string]string) (Fault, bool) {
-	if _, misplaced := r.misplaced[fullName]; misplaced {
+	if _, misplaced := r.misplaced[fullName]; misplaced { // a Service's annotation on an Ingress
 		return Fault{Name: fullName, Kind: NoEffect,
 			Message: fmt.Sprintf("annotation %s has no effect on an Ingress; write it on the Service of the paths", fullName)}, true
 	}
@@ -44,7 +44,7 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 			"annotation %q is unknown, and looks like one that restricts access; write %s", fullName, intended)}, true
 	}
 	for _, reader := range r.readers() {
-		// Under one of our own prefixes, the annotation is simply unknown. Suggest a similar name.
+		// If the prefix is one that headgate reads, report the annotation as unknown, and suggest a similar name.
 		if name, ours := strings.CutPrefix(fullName, reader.prefix); ours {
 			message := fmt.Sprintf("annotation %q is unknown; %s", fullName, r.unknownConsequence)
 			if near := reader.closestName(name); near != "" {
@@ -68,7 +68,8 @@ func (r *Reader) readers() []*Reader {
 // misspelledRestriction returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
 // the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
-	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
+	// Split fullName into prefix and name. The name starts after the last slash. If there is no slash, it starts after the last dot or
+	// backslash, which may have been typed instead of the slash.
 	afterSlash := strings.LastIndexByte(fullName, '/') + 1 // 0 if there is no slash
 	afterTypo := strings.LastIndexAny(fullName, `.\`) + 1
 	nameStart := cmp.Or(afterSlash, afterTypo)
@@ -96,15 +97,16 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	return ""
 }
 
-// resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing.
-// DefaultPrefix, the prefix of ingress-nginx, never counts as a misspelling:
-// if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
+// resemblesOwnPrefix reports whether a prefix, including its slash, is the Reader's prefix, a misspelling of it, or empty.
+//
+// DefaultPrefix, the prefix of ingress-nginx, never counts as a misspelling. If headgate is configured with another prefix, annotations
+// with DefaultPrefix are meant for another controller.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	if prefix == r.prefix {
 		return true
 	}
 	// Objects other than Ingresses only accept the exact prefix.
-	isIngress := r.headgateReader != nil
+	isIngress := r.headgateReader != nil // Only the Reader for Ingresses has a second Reader, for the prefix headgate.io.
 	if !isIngress || prefix == DefaultPrefix+"/" {
 		return false
 	}

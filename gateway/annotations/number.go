@@ -15,7 +15,7 @@ func Number[S any](low, high int, set func(*S, int)) func(string, *S) error {
 		const bitsWithoutSign = strconv.IntSize - 1 // so that the result fits into an int
 		n, err := strconv.ParseUint(value, 10, bitsWithoutSign)
 		switch {
-		case errors.Is(err, strconv.ErrRange): // n is now the largest int; reported as a rangeError below
+		case errors.Is(err, strconv.ErrRange): // An overflow sets n to the largest int, so the last line reports the value as too large.
 		case err != nil:
 			return fmt.Errorf("%s is not a whole number; write one from %d to %d", problem.Quote(value), low, high)
 		case n >= uint64(low) && n <= uint64(high):

@@ -180,7 +180,7 @@ func effectiveBuffers(p *claim.Proxying) (sizeKiB, number uint16) {
 	if number == 0 {
 		number = defaultBuffers
 	}
-	// BufferKiB gives the size that nginx really uses. That is headgate's default of 32 KiB if no size is set, and also for 5 to 31 KiB:
-	// an author who wrote "8k" wanted more than ingress-nginx's default of 4 KiB, not less than ours.
+	// BufferKiB gives the size that nginx really uses. If no size is set, that is headgate's default of 32 KiB. Sizes from 5 to 31 KiB also
+	// become 32 KiB: an author who wrote "8k" wanted to raise ingress-nginx's default of 4 KiB, and not to lower headgate's default.
 	return model.Profile{BufferSize: sizeKiB}.BufferKiB(), number
 }

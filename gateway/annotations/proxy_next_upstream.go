@@ -91,7 +91,7 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 	retryNonIdempotent := false
 	words := strings.Fields(value)
 	for _, word := range words {
-		bit := retryFlagOf(word)
+		bit := retryFlagOf(word) // 0 for an unknown word, and also for "off" and nonIdempotent, which the first cases handle
 		switch {
 		case word == nonIdempotent:
 			retryNonIdempotent = true

@@ -36,9 +36,10 @@ func reasonIfNoTLSBackend(v *Values) string {
 }
 
 // proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the backend.
-// Each Parse validates one annotation, and stores it in the field PeerTLS of the Ingress's parsed annotations. The helpers OnOff and
-// Number create such a function from a setter. After all annotations are parsed, NoEffectReason may give a warning for the author.
-// Risk rates the harm that the author could do to other tenants, using the levels of ingress-nginx's annotations-risk-level.
+//
+// Each Parse validates one annotation, and stores it in the Ingress's settings for TLS to backends, which ensurePeerTLS() creates on first
+// use. The helpers OnOff and Number build a Parse function from a setter. After all annotations are parsed, NoEffectReason returns a
+// warning if the annotation does nothing. Risk rates the harm that the author could do to other tenants.
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",

@@ -14,6 +14,7 @@ import (
 )
 
 var (
+	// hostVariable matches the nginx variables that stand for the hostname of the client's request.
 	hostVariable = regexp.MustCompile(`\$\{(?:host|http_host|best_http_host|server_name)\}`)
 	// remoteURL captures the scheme, host, port and request target. The only variables allowed in the host are the ones for the
 	// request's own hostname, so that a client cannot direct the proxy to another server.
@@ -50,10 +51,11 @@ func ParseRemoteURL(value string) (*claim.URL, error) {
 		u.Host = address.String()
 		return u, nil
 	}
-	// All variables for the request's hostname become the one placeholder HostOfRequest.
+	// The host is a name, which may contain variables, as in "auth.${host}". Replace each of them by the placeholder model.HostOfRequest.
 	withPlaceholder := hostVariable.ReplaceAllLiteralString(host, model.HostOfRequest)
 	u.Host = strings.TrimSuffix(strings.ToLower(withPlaceholder), ".")
-	// Validate the name with a sample in place of the placeholder. AnyHost is the catch-all name, which identifies no server.
+	// The placeholder is not valid in a DNS name, so validate a sample with the word "host" in its place. ParseHostName also accepts the
+	// catch-all name AnyHost, which identifies no server.
 	sample := strings.ReplaceAll(u.Host, model.HostOfRequest, "host")
 	name, err := model.ParseHostName(sample)
 	if err != nil || name == model.AnyHost {

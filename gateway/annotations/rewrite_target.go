@@ -34,6 +34,7 @@ func rewriteTarget() Annotation {
 		Risk:    Medium,
 		Scope:   Host,
 		Parse: func(value string, into *Values) error {
+			// A URL with variables such as $host becomes a template for a redirect. Any other value may contain only capture groups such as $1.
 			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
 				return parseRewriteURL(value, into)
 			}
@@ -63,8 +64,8 @@ var (
 	queryVariable = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
-// parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended unless the URL ends in "?".
-// Unlike nginx, it is not appended if a variable in the URL already contains the query.
+// parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended to the URL, unless the URL ends in "?".
+// Unlike in nginx, the query is not appended a second time if a variable such as $request_uri already contains it.
 func parseRewriteURL(value string, into *Values) error {
 	value, dropsQuery := strings.CutSuffix(value, "?")
 	location, err := model.ParseTemplate(value, model.Captures()...) // also allows $1 to $9

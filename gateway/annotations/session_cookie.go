@@ -19,9 +19,10 @@ const (
 )
 
 // sessionCookieFamily declares the Ingress annotations that configure the cookie for sticky sessions (`affinity: cookie`).
-// Each Parse validates one annotation, and stores it in the Ingress's parsed annotations, where balancing() allocates the field Balancing.
-// With DefaultIfInvalid, a bad value only causes a warning, and the default applies. With ClampToMax, a value that is too large becomes
-// the maximum. NoEffectReason returns a warning if the annotation does nothing, for example without `affinity`, and otherwise "".
+//
+// Parse validates one annotation, and stores it in the Ingress's load-balancing settings, which balancing() creates on first use. With
+// DefaultIfInvalid, a bad value only causes a warning, and the default applies. With ClampToMax, a value that is too large becomes the
+// maximum. NoEffectReason returns a warning if the annotation does nothing, for example without `affinity`, and otherwise "".
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
 		Name: "session-cookie-name",

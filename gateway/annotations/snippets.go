@@ -15,7 +15,7 @@ func (r *Reader) Set(name, value string, into *Values) error {
 // common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
 func (r *Reader) isSnippetReplacement(fullName string) bool {
 	name, hasPrefix := strings.CutPrefix(fullName, snippet.TypedPrefix)
-	// headgateReader is the result of newHeadgateReader. Only the Reader for Ingresses has one.
+	// r.headgateReader knows the names of the typed annotations. It is nil unless r reads Ingresses.
 	if !hasPrefix || r.headgateReader == nil {
 		return false
 	}

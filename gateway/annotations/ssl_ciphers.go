@@ -16,6 +16,7 @@ func cipherFamily() []Annotation {
 		Default: "ECDHE with AES-GCM or ChaCha20", Example: "ECDHE+AES256:!SHA1", Risk: Low, Scope: Host,
 		DefaultIfInvalid: true,
 		Parse: func(value string, into *Values) error {
+			// Accept colons, commas and whitespace between the names, and normalize them to the colons that OpenSSL expects.
 			words := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(":, \n", r) })
 			list, err := model.ParseCiphers(strings.Join(words, ":"))
 			if err == nil {

@@ -20,8 +20,9 @@ const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 //
-// Doc, Values, Default and Example are texts for the manual. Parse stores the value in the Service's parsed annotations, of the type
-// Values. Boolean and Word build such a function from a setter, and v.balancing() returns the load-balancing settings to modify.
+// Doc, Values, Default and Example are texts for the manual. Parse validates the annotation's value, and stores it in a struct of the type
+// Values, which holds all parsed annotations of the Service. Boolean and Word build a Parse function from a setter. v.balancing() returns
+// the load-balancing settings within that struct.
 func streamFamily() []Annotation {
 	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
 		"HTTP and UDP are not affected."

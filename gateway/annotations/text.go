@@ -62,7 +62,7 @@ func Template[S any](pattern *regexp.Regexp, expected string, set func(*S, model
 	return func(value string, into *S) error {
 		value = strings.TrimSpace(value)
 		if !pattern.MatchString(value) {
-			return fmt.Errorf("%s is not valid; write %s", problem.Quote(redact.URL(value)), expected)
+			return fmt.Errorf("%s is not valid; write %s", problem.Quote(redact.URL(value)), expected) // redact.URL hides any secrets in the URL.
 		}
 		t, err := model.ParseTemplate(value, model.Captures()...) // also allows the path's capture groups, $1 to $9
 		if err == nil {
@@ -72,8 +72,8 @@ func Template[S any](pattern *regexp.Regexp, expected string, set func(*S, model
 	}
 }
 
-// NoEffectIf returns an annotation's NoEffectReason function, which reports reason whenever condition is true.
-// That function explains why a valid annotation does nothing with the other settings, and returns "" if the annotation takes effect.
+// NoEffectIf returns a function for an annotation's field NoEffectReason, which explains why a valid annotation does nothing. The function
+// returns reason if condition is true for the parsed settings, and otherwise "".
 func NoEffectIf[S any](reason string, condition func(*S) bool) func(*S) string {
 	return func(v *S) string {
 		if condition(v) {

@@ -29,8 +29,9 @@ func hashVariables() []string {
 }
 
 // hashAnnotations declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
-// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. Risk is the annotation's level
-// for ingress-nginx's setting annotations-risk-level.
+//
+// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. NoEffectReason returns a warning if
+// the other annotations make this one useless. Risk is the annotation's level in ingress-nginx's annotations-risk-level.
 func hashAnnotations() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
@@ -171,7 +172,8 @@ func cutHashVariableName(s string) (name, rest string, err error) {
 // case-insensitive. It returns false if the variable cannot be hashed.
 func hashPartForVariable(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)
-	switch lower { // These variants of $remote_addr and $http_host are accepted, although the error messages do not suggest them.
+	// First handle three other names for $remote_addr and $http_host. They are accepted, although the error messages do not list them.
+	switch lower {
 	case "binary_remote_addr":
 		return model.HashPart{Kind: model.HashVariable, Name: lower}, true
 	case "the_real_ip":

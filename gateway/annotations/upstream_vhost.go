@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// peerHostFields lists the variables that upstream-vhost may contain.
+// peerHostFields lists the variables that upstream-vhost may contain: $host, $ingress_name, $namespace, $service_name and $service_port.
 func peerHostFields() []claim.PeerHostField {
 	return []claim.PeerHostField{claim.RequestHost, claim.RouteName, claim.RouteNamespace, claim.RouteService, claim.RoutePort}
 }
@@ -78,7 +78,9 @@ func parsePeerHost(value string) (claim.PeerHost, error) {
 	return host, err
 }
 
-// cutPeerHostField reads the name of a variable at the start of s: name or {name}.
+// cutPeerHostField reads the variable at the start of s, which is the text after a "$". For example, both "namespace.svc" and
+// "{namespace}.svc" give the variable namespace and the rest ".svc". ok is false if the variable is not allowed, or its brace is not
+// closed.
 func cutPeerHostField(s string) (field claim.PeerHostField, rest string, ok bool) {
 	name := s
 	if braced, hasBrace := strings.CutPrefix(s, "{"); hasBrace {

@@ -27,8 +27,8 @@ func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 //
 //	{"ipv4": [167772160, 184549376], "ipv6": ["20010db8", "20010db9"]}
 //
-// An address is allowed if an odd number of its family's bounds is less than or equal to it. For example, 10.1.2.3 has passed one
-// bound and is allowed, while 11.0.0.1 has passed both.
+// An address is allowed if it has passed an odd number of bounds, which means that those bounds are less than or equal to it. For example,
+// 10.1.2.3 has passed one IPv4 bound and is allowed, while 11.0.0.1 has passed both and is not.
 func allowListObject(list *model.IPAllowList) *Object {
 	var j jsonWriter
 	j.allowList(list)

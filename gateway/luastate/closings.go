@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// The JSON fields of a route's closings. A closing (deny prefix) makes a route reject requests that another rule protects.
-// For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
+// The JSON fields of a route's closings. A closing makes a route reject the requests that another rule protects. For example, a public
+// route for "/" must not serve "/admin" without the login that the rule for "/admin" requires.
 const (
 	fieldClosings      = "closings"
 	fieldClosingHost   = "host"

@@ -9,13 +9,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeClusters writes the field "clusters" of an upstream whose endpoints (peers) are in several Kubernetes clusters.
-// Each share gives one cluster's weight and its ready and draining endpoints. "first" names the oldest cluster.
+// encodeClusters writes the field "clusters" of an upstream whose endpoints (peers) are in several Kubernetes clusters:
 //
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
 //	 "testClients": {an IP allow-list, as in allowListObject}}
 //
-// The writer's methods fieldIfNotEmpty and positive write a field only if its value is not empty, or is above zero.
+// Each share gives one cluster's weight, and its ready and draining endpoints. "first" names the oldest cluster, which keeps the sticky
+// sessions from the time when it was the only one. "testClients" lists the client IPs that may choose a cluster with a request header.
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
 	if c == nil {
@@ -47,7 +47,7 @@ func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 
 // testClients returns the allow-list for the setting clusterTestNetworks: the client IPs that may choose a cluster with a request header.
 func testClients(c *model.Clusters) *model.IPAllowList {
-	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil { // no networks are denied
+	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil { // The second argument would be a deny-list.
 		return clients
 	}
 	// NewIPAllowList returns nil if the networks cover every address. The proxy needs an explicit list even then.
@@ -89,6 +89,8 @@ func describeClusters(upstream fields) []Part {
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
 	encoded := read[fields](upstream, fieldClusters)
 	if testClientList := read[fields](encoded, fieldTestClients); testClientList != nil {
+		// describeAllowList shows the allowed networks under allowedLabel. If the list allows all but some networks, it shows those under
+		// deniedLabel instead. It shortens a long list, and then adds noteIfTooLong.
 		const (
 			noteIfTooLong = "see the configuration"
 			allowedLabel  = "clusterTestNetworks"

@@ -7,11 +7,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// A large access check is normally sent to nginx once, and routes only reference it (filter.StoreIfLarge). Workers of release 0.3 return
-// 503 for such a route. While they finish their requests after an upgrade, the encoder therefore copies the checks into the routes.
-// An access check is a filter that can reject a request. A "stored" check is one that routes only reference.
+// An access check is a filter that can reject a request. A large check is normally "stored": it is sent to nginx once, and routes only
+// reference it (filter.StoreIfLarge). But workers of release 0.3 return 503 for a route with such a reference. After an upgrade, while
+// those workers still finish their requests, the encoder therefore copies the checks into the routes.
 
-// checkCopies tracks the memory budget, in bytes, of the virtual hosts that have such copies.
+// checkCopies limits the memory that such copies take. freeBytes is the rest of the budget, and bytesByHost is the size of each virtual
+// host that has copies.
 type checkCopies struct {
 	freeBytes   int64
 	bytesByHost map[model.HostKey]int64
@@ -41,7 +42,7 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 	}
 
 	routes = WithChecksInlined(routes)
-	// The larger host must fit into the budget, and each JSON body that is sent to nginx must stay within the size limit.
+	// The copies make the host larger. It must fit into the budget, and each JSON body that is sent to nginx must stay within the size limit.
 	var total int64
 	pathSizes, routeSizes := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	for i := range routes {
@@ -66,7 +67,8 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 	return &copied
 }
 
-// largestRule returns an upper bound for the size of one rule. A rule has one route (variant) per weighted backend.
+// largestRule returns an upper bound for the size of one rule, given the size of each route. A rule has one route, called a variant, per
+// weighted backend. The bound assumes that the rule with the most variants consists only of the largest routes.
 func largestRule(routes []*model.Route, sizes []int64) int64 {
 	maxVariants := 1
 	for i := range routes {

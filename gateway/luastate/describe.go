@@ -23,12 +23,12 @@ type Part struct {
 type References struct {
 	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// LookUpObject returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
-	// which the rules of a large host are split.
+	// LookUpObject returns the JSON of another object, or nil if there is none. pointer is that object's key. Describe uses it to find IP
+	// allow-lists, and the pages into which the rules of a large host are split.
 	LookUpObject func(pointer string) []byte
-	// DefaultProfileBodyLimit and BodyLimitWithoutAnnotation are limits for request bodies in bytes, where 0 means no limit.
-	// DefaultProfileBodyLimit is in effect for a route of the default profile whose JSON has no limit of its own. BodyLimitWithoutAnnotation
-	// is the configured default, for objects without an annotation.
+	// The last two fields are size limits for request bodies in bytes, where 0 means no limit:
+	//   - DefaultProfileBodyLimit is the limit that is in effect for a route of the default profile whose JSON has no limit.
+	//   - BodyLimitWithoutAnnotation is the configured default, which an Ingress gets unless an annotation sets another limit.
 	DefaultProfileBodyLimit, BodyLimitWithoutAnnotation int64
 }
 
@@ -51,14 +51,14 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 	case kind == "cert":
 		return []Part{{Settings: describeCertificate(object)}}
 	case kind == "sni": // maps a hostname to its certificate
-		const noDefault = ""
+		const noDefault = "" // Add takes a setting's name, its value and its default value.
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), noDefault)}}
-	case strings.HasPrefix(objectKey, allowListPointer):
+	case strings.HasPrefix(objectKey, allowListPointer): // an IP allow-list
 		const allowListLabel, denyListLabel = "addresses", "all addresses but"
 		listName := strings.TrimPrefix(objectKey, "setting/")
 		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
-	case sharedTypeAt(objectKey) != nil:
-		// The object is a value that several routes share, such as a large access check. Prototype gives the Go type to decode it into.
+	case sharedTypeAt(objectKey) != nil: // a value that several routes share, such as a large access check
+		// Decode the JSON into the value's own Go type, which can describe itself. Prototype is an empty value of that type.
 		value := decodeAs(sharedTypeAt(objectKey).Prototype, body)
 		settings := value.Describe()
 		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.
@@ -67,7 +67,7 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 			settings = describeExemptLists(settings, origin.Policy, origin.ExemptLists())
 		}
 		return []Part{{Settings: settings}}
-	case objectKey == settingsPointer:
+	case objectKey == settingsPointer: // the global settings
 		return []Part{{Settings: describeSettings(object)}}
 	}
 	// The remaining objects are the ports and listeners of Gateways.

@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/filter"
 )
 
-// This file describes the JSON objects that the daemon sends to the proxy, for commands such as `headgate diff`. The type fields is such
-// an object, and read[T] decodes one of its fields. Settings.Add takes a name, a value and a default value.
+// This file describes JSON objects that the daemon sends to the proxy, for commands such as `headgate diff`. A value of the type fields is
+// one such object, and read[T] decodes one of its fields. Settings.Add takes a name, a value and a default value.
 
 // shownDigits is the number of hex digits of a fingerprint that are shown, which is enough to tell certificates apart.
 const shownDigits = 16
@@ -45,7 +45,7 @@ func describeCertificate(object fields) filter.Settings {
 // describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.
 func describeSettings(object fields) filter.Settings {
 	const defaultHTTPSPort = "443"
-	httpsPort := filter.Number(read[int64](object, fieldRedirectPort), defaultHTTPSPort) // the default stands in for a missing field
+	httpsPort := filter.Number(read[int64](object, fieldRedirectPort), defaultHTTPSPort) // Number returns its second argument for 0.
 	settings := filter.Settings{}.Add("publish.httpsPort", httpsPort, defaultHTTPSPort)
 	settings = describeGlobalRules(settings, object)
 	settings = settings.Add("noTLSRedirectLocations", strings.Join(read[[]string](object, fieldNoTLSRedirect), " "), "")

@@ -16,24 +16,27 @@ import (
 // maxShownRanges limits how many ranges of an IP allow-list appear in its description.
 const maxShownRanges = 10
 
-// describeAllowListOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
-// The list is a separate object of the proxy's configuration, whose JSON refs looks up by key. The result is one human-readable
-// setting without a default value, such as allowlist-source-range = "10.0.0.0/8,192.0.2.7".
+// describeAllowListOfRoute describes the IP allow-list that a route references by name. The result is one human-readable setting, such as
+// allowlist-source-range = "10.0.0.0/8,192.0.2.7".
+//
+// The list itself is pushed to the proxy as a separate JSON object. If refs cannot find that object, the result shows only the name.
 func describeAllowListOfRoute(name string, refs References) filter.Settings {
 	if refs.LookUpObject != nil {
-		var f fields
+		var f fields // a JSON object whose values are still encoded
 		if json.Unmarshal(refs.LookUpObject("setting/"+name), &f) == nil {
 			return describeAllowList(name, f, "allowlist-source-range", "denylist-source-range")
 		}
 	}
-	return filter.Settings{}.Add("allowlist-source-range", name, "")
+	return filter.Settings{}.Add("allowlist-source-range", name, "") // the last argument is the setting's default value
 }
 
-// describeAllowList describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after
-// it. For example, 10.0.0.0/8 has the bounds 10.0.0.0 and 11.0.0.0.
-// Normally it shows the allowed ranges under allowedLabel. If the list allows both 0.0.0.0 and ::, it is really a deny-list,
-// so the gaps are shown under deniedLabel.
+// describeAllowList describes an encoded allow-list. The list stores each allowed range as two bounds: the first address of the range, and
+// the address after its end. For example, 10.0.0.0/8 has the bounds 10.0.0.0 and 11.0.0.0.
+//
+// Normally, the result shows the allowed ranges under allowedLabel. A deny-list is stored in the same form, as the ranges around the denied
+// networks. For such a list, the result shows the denied networks under deniedLabel.
 func describeAllowList(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
+	// read decodes one field of the JSON object. IPv4 bounds are stored as numbers, and IPv6 bounds as strings.
 	v4 := read[[]uint64](list, fieldIPv4)
 	v6 := read[[]string](list, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
@@ -54,6 +57,7 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 		}
 	}
 	label := allowedLabel
+	// A list that allows both 0.0.0.0 and :: is taken for a deny-list. elementAt returns an invalid address if there are no bounds.
 	if elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified() {
 		label = deniedLabel
 		// Without the first bound, each pair of bounds encloses a gap instead of an allowed range.
@@ -63,7 +67,7 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 	all := append(rangeTexts(bounds4), rangeTexts(bounds6)...)
 	value := strings.Join(all[:min(len(all), maxShownRanges)], ",")
 	if more := len(all) - maxShownRanges; more > 0 {
-		value += fmt.Sprintf(" and %d more (%s)", more, name) // the name is a hash of all of them
+		value += fmt.Sprintf(" and %d more (%s)", more, name) // the name is a hash of all ranges, so it reveals changes in those left out
 	}
 	if value == "" {
 		value = "nobody"

@@ -12,13 +12,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host, and
-// each further part describes one path. Most settings are named after the annotations that set them.
-// Settings.Add takes a name, a value and a default value.
+// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first Part describes the host, and each
+// further Part describes one path. Most settings are named after the annotations that set them. refs resolves the names of allow-lists and
+// profiles.
 //
 // The JSON looks like {"exact": {"/login": 2}, "prefix": {"/shop": 1}, "routes": [{...}, {...}]}, where each number selects a route.
-// The type fields is such an object with its values still encoded. read[T] decodes one value, and elementAt indexes a list; both return
-// the zero value if the entry is missing. refs resolves the names of allow-lists and profiles.
+//
+// In this file, read[T] decodes one field of a JSON object, and elementAt indexes a list. Both return the zero value if the entry is
+// missing. Settings.Add takes a name, a value and a default value.
 func describeHost(object fields, refs References) []Part {
 	h := hostReader{
 		routes: read[[]fields](object, fieldRoutes), settingsByRouteNumber: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
@@ -28,9 +29,9 @@ func describeHost(object fields, refs References) []Part {
 	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	h.parts = []Part{{Settings: hostSettings}}
 	h.addPlainPaths(object)
-	// A host with both regexes and prefixes may have a nested object that decides between them. For example, the regex "/api/v[12]"
-	// wins over the prefix "/api", because its literal start "/api/v" is longer. The nested object then holds the prefix "/api", and the
-	// literal start of each regex of the host.
+	// The prefixes over which a regex may win are in a nested object. For example, the regex "/api/v[12]" wins over the prefix "/api", because
+	// its literal start "/api/v" is longer. The nested object then holds the prefix "/api". It also lists the literal start of each regex of
+	// the host.
 	regexPrecedence := read[fields](object, fieldOutrankedPrefixes)
 	h.addPlainPaths(regexPrecedence)
 	h.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](regexPrecedence, fieldRegexPrefixes))
@@ -150,6 +151,7 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 	if read[bool](route, fieldFixedTimeout) {
 		settings = settings.Add("idle timeout of streams", "the read timeout", "1h")
 	}
+	// fieldSteps holds the route's filters.
 	settings = append(settings, describeFilters(read[fields](route, fieldSteps))...)
 	profile := read[string](route, fieldProfile) // names a set of nginx proxy settings; "" is the default profile
 	settings = settings.Add("proxy-body-size", sizeText(effectiveBodyLimit(route, profile, refs)), sizeText(refs.BodyLimitWithoutAnnotation))
@@ -199,8 +201,8 @@ func describeBackend(route fields, source model.Source) filter.Settings {
 	return filter.Settings{}.Add("backend", backend, "").Add("service", service, "")
 }
 
-// describeTimeoutsAndRetries decodes a text such as "5000,60000,60000,3,0": the connect, send and read timeouts in milliseconds, the
-// number of tries, and the time limit for all tries (0 for none). A missing value has its default.
+// describeTimeoutsAndRetries describes a text such as "5000,60000,60000,3,0". The five numbers are the connect, send and read timeouts in
+// milliseconds, the number of tries, and the time limit for all tries (0 for none). If the text is empty, all five have their defaults.
 func describeTimeoutsAndRetries(text string) filter.Settings {
 	values := []int64{defaultConnect.Milliseconds(), defaultSend.Milliseconds(), defaultRead.Milliseconds(), defaultTries, 0}
 	defaults := slices.Clone(values)
@@ -222,7 +224,8 @@ func describeTimeoutsAndRetries(text string) filter.Settings {
 	return settings
 }
 
-// rewriteTarget writes the parts of a rewrite as the annotation has them: literals, and $1 for a capture group.
+// rewriteTarget turns the encoded parts of a rewrite back into the annotation's text. A number stands for a capture group, so ["/v2/", 1]
+// becomes "/v2/$1".
 func rewriteTarget(parts []any) string {
 	var b strings.Builder
 	for _, part := range parts {

@@ -20,13 +20,13 @@ const (
 	defaultMinRetriesPerSecond = 3
 )
 
-// describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings.
-// Most are named after their annotations. Settings.Add takes the name, the value and the default value.
-// The result has one Part (a section of the description) for the upstream itself, followed by parts for its clusters and endpoints.
+// describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings, most of which are named
+// after their annotations. The result has one Part, or section, for the upstream itself, followed by parts for its clusters and endpoints.
 //
-// The type fields is a JSON object with undecoded values, and the constants named field... are its keys. read[T] decodes one value, and
-// returns the zero value if the key is missing; readOr returns its last argument instead. filter.Number(n, text) formats n, or returns
-// text if n is 0.
+// The functions in this file use these helpers:
+//   - read[T] decodes one field of a JSON object, and returns the zero value if the field is missing. readOr takes a fallback instead.
+//   - Settings.Add takes a setting's name, its value and its default value.
+//   - filter.Number(n, text) formats n, or returns text if n is 0.
 func describeUpstream(upstream fields) []Part {
 	var settings filter.Settings
 	algorithm := readOr(upstream, fieldAlgorithm, string(model.RoundRobin))
@@ -148,8 +148,8 @@ func describeEjection(ejection fields) filter.Settings {
 		Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
-// describePeers returns one part per endpoint. The JSON stores endpoints in parallel lists: weights[i] belongs to ready[i], and pods
-// has an entry for each ready endpoint, followed by an entry for each draining endpoint.
+// describePeers returns one part per endpoint ("peer"). The JSON stores the endpoints in parallel lists. weights[i] belongs to ready[i].
+// pods has an entry for each ready endpoint, followed by an entry for each draining endpoint.
 func describePeers(upstream fields) []Part {
 	ready := read[[]string](upstream, fieldPeers)
 	draining := read[[]string](upstream, fieldDraining)
@@ -166,7 +166,7 @@ func describePeers(upstream fields) []Part {
 		}
 		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
 		settings = settings.Add("draining", strconv.FormatBool(isDraining), "false")
-		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
+		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false)) // the default is "up"
 		if i < len(pods) {
 			settings = settings.Add("leads to the pod", pods[i], "")
 		}

@@ -14,7 +14,7 @@ const (
 	entryHeaderBytes = 32 + 36 // the tree node and the header
 	maxSlabSlotBytes = SlabPageBytes / 2
 	minSlabSlotBytes = 8
-	hashBytes        = 32
+	hashBytes        = 32 // the length of the hash that identifies a body
 	bodyKeyBytes     = len("body/") + hashBytes
 )
 
@@ -26,7 +26,8 @@ func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 
 // dictBytes returns the dict memory of the object's pointer and body.
 func (o *Object) dictBytes() int64 {
-	// A skipped object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
+	// For a skipped object, the daemon pushes no body, and the proxy keeps the body that it has. Its size is unknown here, so count it as
+	// empty.
 	if o.IsSkipped() {
 		return PointerBytes(o.Key) + BodyBytes(0)
 	}

@@ -12,8 +12,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeFilters writes a route's filters for nginx, as "steps": {kind: settings}. It adds "optional": true if all filters are optional,
-// which means that the route may be served without them until nginx has been reloaded.
+// encodeFilters writes a route's filters into the route's JSON for nginx, as "steps": {kind: settings}. If all filters are optional, it
+// adds "optional": true. The proxy may then serve the route without its filters, until a reload of nginx has made them available.
 func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
 		j.trueField(fieldOptional)
@@ -21,7 +21,7 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	j.field(fieldSteps).object(func() {
 		for _, f := range filters {
 			j.field(f.Kind())
-			j.buf = filter.Append(j.buf, f)
+			j.buf = filter.Append(j.buf, f) // appends the filter's settings as JSON
 		}
 		if hasStoredChecks(filters) {
 			// A large access check is stored as a separate object, and the route only references it. An older nginx worker would mistake the
@@ -31,17 +31,18 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	})
 }
 
-// describeFilters turns the encoded filters of a route into human-readable settings. For each EdgePolicy that the filters come from,
-// it also lists the exempt requests, and the owner that attached the policy (such as a Gateway) unless that is the route itself.
+// describeFilters turns the encoded filters of a route into human-readable settings. pushed is the object "steps" that encodeFilters has
+// written, which maps the kind of each filter to its JSON.
 //
-// pushed is the object "steps" that encodeFilters has written: the JSON of each filter by the name of its kind. Each setting has a name,
-// such as "except of shop/login", and a value. Settings.AddSecret adds a value that is compared but never shown.
+// For each EdgePolicy that the filters come from, the result also lists the requests that are exempt from the policy. If something other
+// than the route, such as a Gateway, has attached the policy, the result names that "owner" too.
 func describeFilters(pushed fields) (settings filter.Settings) {
 	const noDefault = ""
 	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
 	exceptions := map[string][]string{}
 	owners := map[string]filter.Owner{}
 	exemptLists := map[string][]string{} // names of the lists of exempt client networks
+	// An Origin identifies the policy that a filter comes from.
 	noteOwner := func(o filter.Origin) {
 		if o.Owner != filter.OwnerRoute {
 			owners[o.Policy] = o.Owner
@@ -54,15 +55,15 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 			continue
 		}
 		kind := all.Kinds()[kindIndex]
+		// Large access checks are pushed as separate objects, and the route only has references to them. inlined is the rest of the filter.
 		inlined, references := splitReferences(pushed[name])
-		// The name of a separately stored check is derived from its content, so it serves as the check's hash.
+		// A reference's name contains a hash of the check. AddSecret does not show that name, but a diff reports when it changes.
 		for _, reference := range references {
 			settings = settings.AddSecret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 			noteOwner(reference.Origin)
 		}
 		decoded := decodeAs(kind.Prototype, inlined) // Prototype is the zero value of the filter's Go type
 		settings = append(settings, decoded.Describe()...)
-		// An Origin identifies a policy that has contributed to the filter.
 		for _, origin := range filter.Origins(decoded) {
 			noteOwner(origin)
 			if text := origin.Exceptions(); text != "" && !slices.Contains(exceptions[origin.Policy], text) {
@@ -81,8 +82,8 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 	return settings
 }
 
-// describeExemptLists appends a hash of the networks in a policy's except list. names identifies the lists of networks by
-// their content. It may have duplicates, one per check of the policy.
+// describeExemptLists appends one setting that changes whenever the client networks in a policy's `except` change. names are the names of
+// the lists of those networks, and each name is a hash of its list. names may have duplicates, one per check of the policy.
 func describeExemptLists(s filter.Settings, policy string, names []string) filter.Settings {
 	if len(names) == 0 {
 		return s
@@ -97,13 +98,15 @@ type storedCheckRef struct {
 	Name string `json:"stored"`
 }
 
-// splitReferences returns a pushed filter without its references, and one reference for each policy that has some.
-// A filter with access checks looks like {"list": [...]}. An entry of that list is a reference if it has the field "stored".
+// splitReferences separates the JSON of a filter into the entries that are written out, and the references to stored checks. It keeps one
+// reference per policy. A filter with access checks looks like {"list": [...]}, and an entry of that list is a reference if it has the
+// field "stored".
 func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) {
 	var check struct {
 		List []json.RawMessage `json:"list"`
 	}
-	_ = json.Unmarshal(body, &check) // other filters have no such list
+	_ = json.Unmarshal(body, &check) // A filter without access checks has no such list, and is returned unchanged.
+	// Move the references from check.List to references.
 	check.List = slices.DeleteFunc(check.List, func(entry json.RawMessage) bool {
 		var r storedCheckRef
 		if json.Unmarshal(entry, &r) != nil || r.Name == "" {

@@ -96,7 +96,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldCertificate).text(string(c.ID))
 			j.field(fieldAlgorithm).text(c.Key) // the type of the key, such as RSA, and not the key itself
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
-			// Only means that these names get no other certificate, and that other names never get this one.
+			// If Only is set, this certificate is the only one for these names, and it is never presented for other names.
 			if c.Only {
 				j.trueField(fieldOnly)
 			}
@@ -116,6 +116,7 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 	j.field(fieldTLS).bool(p.Scheme == model.HTTPS)
 	j.field(fieldShared).bool(p.Shared) // Ingresses are served on this port too
 	hasStreamListener := false
+	// p.Listeners maps each hostname to the ID of the listener that serves it.
 	j.field(fieldListeners).object(func() {
 		for _, name := range slices.Sorted(maps.Keys(p.Listeners)) {
 			j.field(string(name)).text(string(p.Listeners[name]))
@@ -123,7 +124,7 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 		}
 	})
 	j.field(fieldStream).bool(hasStreamListener)
-	// Some hostnames are reserved for the listener whose route had them first. For example, an HTTPRoute keeps shop.example.com when an
+	// p.Kept reserves some hostnames for the listener whose route had them first. For example, an HTTPRoute keeps shop.example.com when an
 	// Ingress for that name is created later.
 	if len(p.Kept) > 0 {
 		j.field(fieldReservedHostnames).object(func() {
@@ -134,8 +135,9 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 	}
 }
 
-// describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
-// f is the object's decoded JSON, from which read[T] takes one field.
+// describeGateways turns one of the objects above into human-readable settings. pointer is the object's key, and the result is nil for the
+// key of any other object. f is the object's JSON, from which read[T] decodes one field.
+//
 // Settings.Add takes a name, a value and a default value. AddComputed adds a value that headgate computes and users do not set.
 func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings

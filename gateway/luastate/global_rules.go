@@ -53,11 +53,11 @@ func encodeNonEmptyList[T ~string](j *jsonWriter, name string, list []T) {
 func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](encoded, fieldAllowList); admitted != nil {
-		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. A list that allows only 10.0.0.0/8 is
-		// therefore shown as "all but 10.0.0.0/8", and a list that allows everything else as "10.0.0.0/8".
+		// The JSON lists the allowed addresses, but the setting block.cidrs names the blocked addresses. So a list that allows only 10.0.0.0/8 is
+		// shown as "all but 10.0.0.0/8". A list that allows everything except 10.0.0.0/8 is shown as "10.0.0.0/8".
 		const labelForAllowed, labelForDenied = "all but ", ""
 		listHash := Hash(encoded[fieldAllowList]) // identifies a list that is too long to show in full
-		// The result is always a single setting, with the label as its name and the ranges as its value.
+		// describeAllowList returns exactly one setting. Its name is one of the two labels, and its value is the list of ranges.
 		list := describeAllowList(listHash, admitted, labelForAllowed, labelForDenied)[0]
 		blocked = list.Name + list.Value
 	}

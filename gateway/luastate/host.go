@@ -23,9 +23,9 @@ const (
 // The number of a path is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing
 // slash, so "/" becomes "". Regexes are in the list "regex"; see encodeRegex.
 //
-// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Workers of
-// older releases, which still run during an upgrade, do not know this rule. They would serve a protected /api/v1 through the route for
-// /api. So outranked prefixes are put into a nested object that those workers ignore, and they respond with 404 for these prefixes.
+// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Workers of older
+// releases, which still run during an upgrade, do not know this rule. They would serve a protected /api/v1 through the route for /api. So
+// the outranked prefixes are put into a nested object that those workers ignore. An old worker then does not use these routes at all.
 func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
@@ -63,7 +63,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		if len(outrankedPrefix) > 0 {
 			j.field(fieldOutrankedPrefixes).object(func() {
 				encodePlainPaths(&j, nil, outrankedPrefix) // no exact paths
-				// The router compares these prefixes with the literal start (Under) of each regex.
+				// To decide which one wins, the router compares these prefixes with Under, the literal start of a regex, such as "/api/v".
 				j.field(fieldRegexPrefixes).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
@@ -83,7 +83,8 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	return j.buf
 }
 
-// regexPrefixes holds the sorted literal prefixes of a host's regexes (model.PathMatch.Under).
+// regexPrefixes holds the literal starts of a host's regexes, in lower case and sorted. For example, "/api/v[12]" has the literal start
+// "/api/v", which the model stores in the field Under.
 type regexPrefixes []string
 
 func newRegexPrefixes(h *model.Host) regexPrefixes {
@@ -102,8 +103,8 @@ func (p regexPrefixes) outranks(prefix string) bool {
 	if len(p) == 0 {
 		return false
 	}
-	// For "/api", look for an entry that starts with "/api/" and is longer than that. In sorted order, such entries directly follow
-	// "/api/". Searching for "/api/" plus a zero byte skips the entries that are equal to it.
+	// For the prefix "/api", look for an entry that starts with "/api/" and is longer than that, such as "/api/v". In sorted order, such
+	// entries directly follow "/api/". The search is for "/api/" plus a zero byte, which is the first string that sorts after "/api/" itself.
 	directory := model.Lower(prefix) + "/"
 	next, _ := slices.BinarySearch(p, directory+"\x00")
 	return next < len(p) && strings.HasPrefix(p[next], directory)
@@ -154,7 +155,7 @@ type regex struct {
 	routeNumber int
 }
 
-// encodeRegex writes a regex as an array of up to four elements. The last two speed up the router, and are omitted from the end if 0:
+// encodeRegex writes a regex as an array of up to four elements. The last two only speed up the router, and trailing zeros are left out:
 //
 //  1. the pattern
 //  2. the route number
@@ -192,7 +193,7 @@ func prefixLengths(prefix map[string]int) []int64 {
 	for p := range prefix {
 		all = append(all, int64(len(p)))
 	}
-	slices.SortFunc(all, func(a, b int64) int { return int(b - a) })
+	slices.SortFunc(all, func(a, b int64) int { return int(b - a) }) // descending
 	return slices.Compact(all)
 }
 
@@ -233,7 +234,8 @@ func mustHideFromOldWorkers(r *model.Route) bool {
 	if hasAllowList || len(r.Filters) > 0 {
 		return true
 	}
-	// A route responds by itself if it only redirects. HostOfRequest is the placeholder "$host".
+	// Old workers also cannot serve a route that needs no backend, such as a redirect to another site. Nor can they fill in the placeholder
+	// HostOfRequest ("$host") in PeerHost, the Host header for the backend.
 	return r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)
 }
 
@@ -265,12 +267,13 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 		encodeInlineBodyLimit(j, r.Profile, names.defaultProfile)
 	}
 	j.fieldIfNotEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
-	// nginx itself enforces the body size limit of the default profile, for every kind of body.
+	// The default location of nginx.conf has its own limit for the body size, BodyClass. If the route has that same limit, nginx enforces it,
+	// and the JSON need not repeat it.
 	enforcedByNginx := !hasOwnProfile && r.MaxBodyBytes == names.defaultProfile.BodyClass.Bytes()
 	if r.MaxBodyBytes > 0 && !enforcedByNginx {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
-	if r.CookiePath != "/" {
+	if r.CookiePath != "/" { // the path of the sticky session cookie; "/" is the default
 		j.fieldIfNotEmpty(fieldCookiePath, r.CookiePath)
 	}
 	j.fieldIfNotEmpty(fieldPeerHost, r.PeerHost) // the Host header for the backend
@@ -292,7 +295,7 @@ func isUnavailable(r *model.Route) bool {
 	if r.Unavailable != "" {
 		return true
 	}
-	if len(r.Filters) > 0 && !r.Profile.Steps {
+	if len(r.Filters) > 0 && !r.Profile.Steps { // Steps means that the profile's location has the Lua phases for filters.
 		return true
 	}
 	hasBackend := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
@@ -369,9 +372,11 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 	}
 }
 
-// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout. For some upstreams, such as NodePorts, the
-// balancer gives up a slow connection attempt early and opens a new connection, which may reach another pod. That would do harm if nginx
-// does not retry after a timeout, or if the timeout also covers a TLS handshake, which a busy backend would have to start again.
+// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout.
+//
+// For some upstreams, such as NodePorts, the balancer normally gives up a slow connection attempt early, and opens a new connection that
+// may reach another pod. That would do harm in two cases. With TLS, the timeout also covers the handshake, which a busy backend would have
+// to start again. And if nginx does not retry after a timeout, the request would simply fail.
 func needsWholeConnectTimeout(p *model.Profile) bool {
 	if p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS {
 		return true
@@ -416,5 +421,5 @@ func balancerPolicy(r *model.Route) string {
 		values = append(values, 1)
 	}
 	j.numbers(values)
-	return string(j.buf[1 : len(j.buf)-1]) // without the brackets
+	return string(j.buf[1 : len(j.buf)-1]) // j has written a JSON array, so remove the brackets
 }

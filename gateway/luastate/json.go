@@ -14,13 +14,14 @@ type jsonWriter struct {
 	buf []byte
 }
 
+// object writes a JSON object. The callback writes its fields.
 func (j *jsonWriter) object(fields func()) {
 	j.buf = append(j.buf, '{')
 	fields()
 	j.buf = append(j.buf, '}')
 }
 
-// field starts a member of an object; its value follows.
+// field writes the name of a field in the current object. The caller must write the value next, as in j.field("a").text("b").
 func (j *jsonWriter) field(name string) *jsonWriter {
 	if j.buf[len(j.buf)-1] != '{' {
 		j.buf = append(j.buf, ',')
@@ -30,6 +31,7 @@ func (j *jsonWriter) field(name string) *jsonWriter {
 	return j
 }
 
+// array writes a JSON array of n elements. It calls element with each index, to write that element.
 func (j *jsonWriter) array(n int, element func(int)) {
 	j.buf = append(j.buf, '[')
 	for i := range n {
@@ -66,7 +68,7 @@ func (j *jsonWriter) fieldIfNotEmpty(name, text string) {
 	}
 }
 
-// paths writes a map from path to route number, in the order of the paths; nothing when it is empty.
+// paths writes a field whose value maps paths to route numbers, sorted by path. It omits the field if m is empty.
 func (j *jsonWriter) paths(name string, m map[string]int) {
 	if len(m) == 0 {
 		return

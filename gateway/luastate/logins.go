@@ -7,12 +7,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// loginHosts are the hosts to which browsers may send the session cookie of a login. The proxy removes that cookie on all routes of their
-// names, including the routes of other namespaces (lua/headgate/route/protection/login_hosts.lua).
-// Otherwise, if shop.example/admin has a login, another team's backend at shop.example/blog would receive the users' sessions.
+// loginHosts is the set of hosts that may have a login, so that browsers may send them its session cookie. The proxy removes that cookie
+// from all requests for those hostnames, even on the routes of other namespaces (lua/headgate/route/protection/login_hosts.lua). Otherwise,
+// if shop.example/admin has a login, another team's backend at shop.example/blog would receive the users' sessions.
 type loginHosts map[model.HostKey]struct{}
 
-// maxLoginHosts keeps the list well below the size limit of a pushed object. With more names, the cookie is removed on all hosts.
+// maxLoginHosts keeps the list well below the size limit of a pushed object. With more names, the list becomes the single entry
+// model.AnyHost, and the proxy removes the cookie on all hosts.
 const maxLoginHosts = 1000
 
 // update adds a new or changed host to the set if it may have a login, and otherwise removes it.
@@ -34,8 +35,9 @@ func mayHaveLogin(r *model.Route) bool {
 	return r.Unavailable != "" || methods.HasLogin()
 }
 
-// names returns the sorted hostnames on which the proxy must remove the cookie, including the cookie domains of logins.
-// It also deletes the hosts that are no longer in the model.
+// names returns the sorted hostnames on which the proxy must remove the cookie. Those are the names of the hosts in the set, and
+// m.LoginDomains, the domains for which logins set their cookies. As a side effect, names deletes the hosts from the set that m does not
+// have.
 func (l loginHosts) names(m *model.Model) []model.HostName {
 	// Each cookie domain adds two names: the domain itself and its wildcard.
 	if 2*len(m.LoginDomains) > maxLoginHosts {

@@ -77,7 +77,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	// Each section encodes its new and changed items, and records the differences in delta.
 	var delta changes
 	e.certificates.encode(&delta, m.Certificates, certificateBefore, certificateObject)
-	rules := newRuleEncoding(e.pages, e.profiles)
+	rules := newRuleEncoding(e.pages, e.profiles) // encodes the rules of Gateway API hosts, and keeps e.pages up to date
 	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object { return e.hostObject(h, m, rules, &delta) })
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
 		e.pages.dropDeletedHosts(m.Hosts)
@@ -87,7 +87,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	}
 	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
 	e.upstreams.encode(&delta, m.Upstreams)
-	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject)
+	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject) // m.Clients lists the IP allow-lists.
 	// WithTaskList adds one more shared value, which lists the tasks of all plugins.
 	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
 	gatewaysChanged := e.gateways.encode(m.Gateways, m.Settings.Classes)
@@ -100,7 +100,8 @@ func (e *Encoder) Encode(m *model.Model) State {
 	} else {
 		settings = old // Reuse the unchanged object, so that it keeps its memory address.
 	}
-	// Usually objects were only replaced, and the previous state can be patched. Otherwise, build the state from all sections.
+	// Usually objects were only replaced by new versions, and the previous state can be patched. If objects were added or removed, or the
+	// patch fails, build the state from all sections.
 	next, ok := e.previousState.replace(delta.replaced)
 	if delta.needsRebuild || !ok {
 		next = e.assembleState(settings)
@@ -134,6 +135,7 @@ func (e *Encoder) hostObject(h *model.Host, m *model.Model, rules ruleEncoding, 
 
 // assembleState joins all sections into one list, sorted by pointer. The model's lists are usually sorted, so sorting is rarely needed.
 func (e *Encoder) assembleState(settings *Object) State {
+	// e.snis has a nil entry for each host without a certificate of its own.
 	var snis []*Object
 	for _, o := range e.snis.objects {
 		if o != nil {
@@ -153,13 +155,15 @@ func (e *Encoder) assembleState(settings *Object) State {
 	return NewState(all...)
 }
 
-// isStrictlySorted reports whether the objects in all have ascending and unique keys. Comparing memory addresses is cheaper than comparing
-// keys, so it walks through the sorted list of the previous state in parallel. For example, if previous is A B C and all is A B X C,
-// then A and B are known to be in order, because they were neighbours before.
+// isStrictlySorted reports whether the objects in all have ascending and unique keys.
+//
+// previous is the sorted list of the previous state, and only serves to save time, because comparing memory addresses is cheaper than
+// comparing keys. For example, previous is A B C, and all is A B X C. A and B must be in order, because they were neighbours before. Only
+// the pairs with X need their keys compared.
 func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		left, right := all[i-1], all[i]
-		// Skip the entries of previous until left itself comes, or an object that sorts after it.
+		// Advance in previous to the position of left. If left is a new object, stop at the first object that sorts after it.
 		for len(previous) > 0 && previous[0] != left && previous[0].Key <= left.Key {
 			previous = previous[1:]
 		}

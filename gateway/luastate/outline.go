@@ -13,12 +13,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// The daemon sends its model to nginx as JSON objects, the "encoded state". This file reads such a state back. The type fields is one
-// JSON object. read decodes one of its fields, and elementAt indexes a list; both return the zero value for missing data.
+// The daemon sends its model to nginx as JSON objects, the "encoded state". This file reads such a state back.
+//
+// A value of the type fields is one JSON object. read[T] decodes one of its fields, and elementAt indexes a list. Both functions return the
+// zero value for missing data.
 
 // Outline decodes enough of an encoded state to list its contents: hosts with their paths, filters and backends, upstreams with their
-// endpoints, and certificates without their keys. pointers maps keys such as "host/shop.example" to hashes, and loadBody returns the
-// JSON for a hash. Unreadable data is skipped.
+// endpoints, and certificates without their keys. Unreadable data is skipped.
+//
+// The state stores each object under the hash of its JSON. pointers maps an object's key, such as "host/shop.example", to that hash, and
+// loadBody returns the JSON for a hash.
 //
 // The filters lack their settings, so the returned model must never be encoded or served.
 func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, error)) *model.Model {
@@ -31,11 +35,13 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 		return f
 	}
 	m := &model.Model{}
+	// settingsPointer is the key of the global settings. PortIndexPointer is the key of the object that lists ports and Ingress classes.
 	m.Settings.DefaultCertificate = read[model.CertificateID](load(settingsPointer), fieldDefaultCertificate)
 	m.Settings.Classes = readClasses(load(PortIndexPointer))
 	for _, objectKey := range slices.Sorted(maps.Keys(pointers)) {
 		switch kind, name, _ := strings.Cut(objectKey, "/"); kind {
 		case "host":
+			// The object "sni/<name>" names the certificate of the host "host/<name>".
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
 			host := load(objectKey)
 			key := model.ParseHostKey(name)
@@ -56,11 +62,12 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 // outlineRoutes returns one route for each path of an Ingress host, in order of precedence.
 func outlineRoutes(host fields) []*model.Route {
 	var routes []*model.Route
-	bodies := read[[]fields](host, fieldRoutes)
-	// Route numbers start at 1, as in Lua. Prefixes are stored without their trailing slash, so "" means "/".
+	encodedRoutes := read[[]fields](host, fieldRoutes)
+	// A path refers to its route by a position in encodedRoutes that starts at 1, as in Lua. Prefixes are stored without their trailing slash,
+	// so the path "" means "/".
 	add := func(kind model.PathType, path string, routeNumber int) {
-		if routeNumber >= 1 && routeNumber <= len(bodies) {
-			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, bodies[routeNumber-1]))
+		if routeNumber >= 1 && routeNumber <= len(encodedRoutes) {
+			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, encodedRoutes[routeNumber-1]))
 		}
 	}
 	addPaths := func(kind model.PathType, paths map[string]int) {
@@ -77,9 +84,9 @@ func outlineRoutes(host fields) []*model.Route {
 		n, _ := elementAt(regex, 1).(float64)
 		add(model.PathRegex, pattern, int(n))
 	}
-	// The field "elder" holds the prefixes that a regex may outrank, so they come last.
-	elder := read[fields](host, fieldOutrankedPrefixes)
-	addPaths(model.PathPrefix, read[map[string]int](elder, fieldPrefix))
+	// Some prefixes are stored separately, because a more specific regex may win over them. They therefore come after the regexes.
+	outranked := read[fields](host, fieldOutrankedPrefixes)
+	addPaths(model.PathPrefix, read[map[string]int](outranked, fieldPrefix))
 	return routes
 }
 
@@ -89,7 +96,7 @@ type outlinedFilter string
 func (f outlinedFilter) Kind() string { return string(f) }
 
 func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
-	source := read[[]string](encoded, fieldSource)
+	source := read[[]string](encoded, fieldSource) // where the route comes from: [kind, namespace, name, Service, port]
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldAllowListWrapper, fieldFilterWrapper} {
 		if inner := read[fields](encoded, wrapper); inner != nil {
@@ -109,13 +116,14 @@ func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
 	for _, id := range read[[]model.UpstreamID](encoded, fieldBackends) {
 		r.Backends = append(r.Backends, model.Backend{Upstream: id, Weight: 1})
 	}
+	// The redirect to HTTPS and the path rewrite are built into the route. The model lists them in Inline, apart from other filters.
 	if encoded[fieldRedirect] != nil {
 		r.Inline = append(r.Inline, model.RedirectHTTPS{})
 	}
 	if encoded[fieldRewrite] != nil {
 		r.Inline = append(r.Inline, model.RewritePath{})
 	}
-	// The field "steps" holds the route's filters by kind.
+	// fieldSteps holds the route's other filters, keyed by their kind.
 	for _, kind := range slices.Sorted(maps.Keys(read[fields](encoded, fieldSteps))) {
 		r.Filters = append(r.Filters, outlinedFilter(kind))
 	}
@@ -126,6 +134,7 @@ func outlineUpstream(id model.UpstreamID, upstream fields) *model.Upstream {
 	clusters, clusterOf := readClusters(upstream) // clusterOf maps each endpoint address to the index of its cluster
 	var peers []model.Peer
 	down := read[[]string](upstream, fieldDown)
+	// fieldPeers lists the ready endpoints, and fieldDraining the draining ones. The unhealthy endpoints of both lists are also in down.
 	for _, field := range []string{fieldPeers, fieldDraining} {
 		for _, text := range read[[]string](upstream, field) {
 			address, _ := netip.ParseAddrPort(text)

@@ -15,10 +15,10 @@ import (
 	"headgate/gateway/redact"
 )
 
-// This file removes secrets from the State, which is the configuration that nginx gets. Each object in it has a key, a JSON body, and
-// the hash of that body. Take the password "hunter2". There are two levels:
+// This file removes secrets from a State, which is the configuration that nginx gets. Each object in a State has a key, a JSON body, and
+// the hash of that body. There are two levels of redaction. For a body that contains the password "hunter2":
 //
-//   - Redacted replaces it with a digest, so that programs can still tell whether two states have the same password.
+//   - Redacted replaces the password with a digest, so that programs can still tell whether two states have the same password.
 //   - Concealed also replaces that digest, for example with "[redacted]", because a user could find the password by hashing guesses.
 //     For the same reason, it hides every other hash that depends on a secret: the hash of the body, and keys that contain a hash.
 
@@ -37,7 +37,7 @@ func Concealed(s State, hide redact.Hider) []byte {
 	hiddenKeys := 0
 	return renderState(s, func(o *Object) Object {
 		shown := Object{Key: ConcealedKey(o.Key, hide), Hash: o.Hash}
-		// hide may replace every digest by the same text, redact.Mark. Such keys all look the same, so number them to keep them unique.
+		// hide may replace every digest by the same placeholder, redact.Mark. The keys would then collide, so append a number to each of them.
 		if shown.Key != o.Key && strings.HasSuffix(shown.Key, redact.Mark) {
 			hiddenKeys++
 			shown.Key += "-" + strconv.Itoa(hiddenKeys)
@@ -45,7 +45,7 @@ func Concealed(s State, hide redact.Hider) []byte {
 		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
 		}
-		hasSecret := false
+		hasSecret := false // set by the callback, as soon as the redactor hides anything in this body
 		r := redactor{hidePageHashes: true, hide: func(secret string) string {
 			hasSecret = true
 			return hide(redact.Digest(secret))
@@ -113,7 +113,7 @@ func renderState(s State, redactObject func(*Object) Object) []byte {
 type redactor struct {
 	jsonWriter                  // collects the output in buf; its method text writes a JSON string
 	hide           redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
-	hidePageHashes bool
+	hidePageHashes bool         // also hide the hashes by which a large host refers to the pages that hold its rules
 }
 
 // A redactionRule writes the redacted form of one value of compact JSON. redactionRules holds such rules by field name.
@@ -127,7 +127,7 @@ func (r *redactor) redactBody(key string, body []byte) []byte {
 	if json.Compact(&compact, body) != nil {
 		r.text(redact.Mark) // The body is not JSON, so hide all of it.
 	} else {
-		rule := ruleForKey(key)
+		rule := ruleForKey(key) // redaction_rules.go has the rule for each kind of object
 		rule(r, compact.Bytes())
 	}
 	return r.buf
@@ -171,8 +171,10 @@ func textOf(value []byte) (text string) {
 	return text
 }
 
-// walk copies a value to the output. A string, also inside arrays, is passed through replaceString, unless that is nil.
-// For an object, replaceString does not apply: each field is written by the rule that ruleForField returns for its name.
+// walk copies a JSON value to the output, and redacts it according to its type:
+//   - A string is passed through replaceString, unless that function is nil.
+//   - For an array, walk treats each element in the same way.
+//   - For an object, each field is written by the rule that ruleForField returns for its name. replaceString does not apply.
 func (r *redactor) walk(value []byte, replaceString func(string) string, ruleForField func(name string) redactionRule) {
 	switch value[0] {
 	case '[':

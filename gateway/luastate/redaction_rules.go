@@ -9,29 +9,30 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// This file lists the fields of the pushed JSON objects that may be shown to users. Field names, numbers and booleans are always shown.
-// Any string without a rule here is redacted, so a new field or filter is safe by default.
+// This file decides which strings may be shown to users, in the JSON objects that the daemon pushes to nginx. Field names, numbers and
+// booleans are always shown. Any string without a rule here is redacted, so a new field or filter is safe by default.
 //
-// objectRule("a b", rules) shows the fields a and b as they are, and applies the given rules to other fields. For example, the rule for
-// "cert" below shows the "chain" of a certificate, and replaces its "key" by a hash. The names are the keys of the JSON that Lua reads,
-// and a "pointer" is the name under which an object is pushed.
+// A redactionRule is a function that writes the safe form of one JSON value, such as showStrings or hideStrings. objectRule builds the rule
+// for a JSON object. Its first argument names the fields that are shown as they are, and its second has the rules for other fields. For
+// example, the rule for "cert" below shows the "chain" of a certificate, and replaces its "key" by a hash.
 
 // ruleForKey returns the redaction rule for the object with the given key, such as "host/shop.example".
-func ruleForKey(pointer string) redactionRule {
-	// A value that several routes share gets its rule from its Go type, of which the registry holds a zero value.
-	if shared := sharedTypeAt(pointer); shared != nil {
+func ruleForKey(key string) redactionRule {
+	// A value that several routes share gets its rule from its Go type. Prototype is an empty value of that type.
+	if shared := sharedTypeAt(key); shared != nil {
 		return ruleForType(reflect.TypeOf(shared.Prototype))
 	}
-	kind, _, _ := strings.Cut(pointer, "/")
-	// A page holds some of the rules of a large host, and has the same format as a host. The other "setting/" objects have different
-	// formats, so their rules are listed under their full key prefix.
-	if IsPage(pointer) {
+	kind, _, _ := strings.Cut(key, "/")
+	// The kind is normally the first segment of the key. But objects of many formats have keys that start with "setting/". One of them is the
+	// page, which holds some of the rules of a large host, and has the format of a host. For the others, a longer prefix of the key serves as
+	// the kind.
+	if IsPage(key) {
 		kind = "host"
 	} else if kind == "setting" {
 		for _, prefix := range []string{
 			allowListPointer, AuthoritiesPointer, ListenerKeyPrefix, PortKeyPrefix, PortIndexPointer, settingsPointer,
 		} {
-			if strings.HasPrefix(pointer, prefix) {
+			if strings.HasPrefix(key, prefix) {
 				kind = prefix
 			}
 		}
@@ -42,9 +43,10 @@ func ruleForKey(pointer string) redactionRule {
 	return hideStrings
 }
 
+// rulesByKind has the rule for each kind of object. fields.go and the encoders of the objects explain the JSON field names.
 var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, and needed for every body
 	"host": objectRule("name", redactionRules{
-		// "elder" has the paths that a regex may outrank, and "rest" is the fallback route.
+		// "elder" has the prefix paths over which a regex may win, and "rest" is the route for requests that match no path.
 		"regex": showStrings, "elder": objectRule("under", nil), "pages": redactPageHashes, "routes": routeRule(), "rest": routeRule(),
 		"rules": matchRule("regex", nil),
 	}),
@@ -55,6 +57,7 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 	"cert": objectRule("chain", redactionRules{"key": hashLongSecret}),
 	"sni":  objectRule("certificate", nil),
 
+	// These constants are prefixes of keys. For example, settingsPointer is "setting/global".
 	allowListPointer:   objectRule("ipv6", nil),
 	AuthoritiesPointer: objectRule("pem", nil),
 	ListenerKeyPrefix:  objectRule("authorities waiting", redactionRules{"certificates": objectRule("certificate algorithm names", nil)}),
@@ -64,7 +67,8 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 		redactionRules{"admitted": objectRule("ipv6", nil), "setHeaders": redactHeaderLines}),
 }
 
-// matchRule returns the rule for an object that has a request match (path, method, headers and query) and the given extra fields.
+// matchRule returns the rule for an object that matches requests by path, method, headers and query. plainFields and others describe the
+// object's further fields, like the arguments of objectRule.
 func matchRule(plainFields string, others redactionRules) redactionRule {
 	// Each condition is [name, type, value], so the name is at index 0, and the values start at index 2.
 	rules := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
@@ -72,8 +76,8 @@ func matchRule(plainFields string, others redactionRules) redactionRule {
 	return objectRule("type path method "+plainFields, rules)
 }
 
-// routeRule returns the rule for a route. A route with an IP allow-list or with filters ("steps") nests its fields in "guarded" or
-// "stepped". "closings" lists the requests that the route must reject.
+// routeRule returns the rule for a route. A route with an IP allow-list is nested in the field "guarded" of a wrapper object, and a route
+// with filters in the field "stepped". "steps" holds the filters, and "closings" lists the requests that the route must reject.
 func routeRule() redactionRule {
 	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
 	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})
@@ -92,7 +96,7 @@ func filterRedactionRules() redactionRules {
 	return byName
 }
 
-// ruleForType derives the rule for a filter's settings from the "show" tags of its struct fields.
+// ruleForType derives the rule for a filter's settings from their Go type. A struct field selects its rule with a tag such as show:"plain".
 func ruleForType(t reflect.Type) redactionRule {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

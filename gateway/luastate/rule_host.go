@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// The JSON fields that only Gateway API hosts have, grouped by host, rule and route.
+// The JSON fields that only Gateway API hosts have. The three groups are the fields of a host, of a rule and of a route.
 const (
 	fieldRuleList = "rules"
 	fieldPages    = "pages"
@@ -15,7 +15,7 @@ const (
 	fieldRuleMethod            = "method"
 	fieldRuleHeaders           = "headers"
 	fieldRuleQuery             = "query"
-	fieldRulePlaceholder       = "vague"  // marks the placeholder for a rule with an invalid match
+	fieldRulePlaceholder       = "vague"  // marks a placeholder that stands in for a rule with an invalid match
 	fieldRuleDelegatedPrefixes = "yields" // prefixes that are delegated to other namespaces
 	fieldRuleTo                = "to"     // the numbers of the rule's routes
 
@@ -31,12 +31,13 @@ const (
 // A rule says which requests match, and a route says how they are served. A rule refers to its routes by their position in "routes".
 // For example, a rule that splits /shop between two Services has two numbers in "to", and "weights": [90, 10].
 //
-// A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
-// An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
+// A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element. A worker of an older
+// release, which does not know "rules", matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
 func encodeRules(all []*model.Route, names *profileNames) []byte {
-	// routes collects the JSON of each distinct route while the rules are encoded. names caches the names of the routes' profiles.
+	// routes collects the JSON of each distinct route while the rules are encoded. It shares the caller's cache of profile names, but sets
+	// forGateway, which makes it call encodeInlineBodyLimit.
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
-	// Group the routes by rule.
+	// Group the model's routes by rule. A rule with several weighted backends has several adjacent routes.
 	var rules [][]*model.Route
 	for len(all) > 0 {
 		n := variantCount(all)
@@ -73,7 +74,7 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(m.Path.Value)}})
 		}
 		encodeConditions(j, m.When)
-		if m.Vague {
+		if m.Vague { // the rule is a placeholder for a rule with an invalid match
 			j.trueField(fieldRulePlaceholder)
 		}
 		if delegated := variants[0].Yields; delegated != nil {
@@ -119,8 +120,10 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 	})
 }
 
-// encodeInlineBodyLimit lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
-// If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
+// encodeInlineBodyLimit lets most requests of a route stay in nginx's default location. Normally, a request jumps to the location of its
+// route's profile (its set of proxy settings), which costs time. If that profile differs from the default profile only in the handling of
+// bodies, the jump is unnecessary for a request whose body is small enough. This function then writes the field "inline", with the size of
+// the largest body that the default location can serve.
 func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile) {
 	maxBodyBytes := defaultProfile.BodyClass.Bytes() // BodyClass is the limit on the body size that nginx enforces in a location
 	// Reset the body settings in this copy of the profile to their defaults, and then check whether any difference remains.

@@ -11,8 +11,9 @@ import (
 // The daemon pushes its configuration to nginx as Objects. Each Object has a key, a JSON value (Body), and the Hash of that
 // value. A Gateway API host is normally one Object, but the rules of a large host are split into "pages" that are Objects themselves.
 // For example, a host with 1000 rules has about 30 pages. When one rule changes, only its page is encoded, pushed and decoded again.
-// A page's key contains its hash, and the host's Object lists these hashes. A changed page is therefore a new Object, and a worker
-// switches to all new pages at once when the host's Object is replaced.
+//
+// A page's key contains its hash, and the host's Object lists these hashes. A changed page is therefore a new Object, and a worker switches
+// to all new pages at once when the host's Object is replaced.
 
 // pageKeyPrefix is the start of a page's key. The page's hash follows it.
 const pageKeyPrefix = "setting/rules/"
@@ -23,7 +24,7 @@ const (
 	// A page ends after a rule whose hash is divisible by averagePageRules. The boundaries thus depend on content,
 	// and inserting a rule does not shift the other pages.
 	averagePageRules = 32
-	maxPageRoutes    = 256
+	maxPageRoutes    = 256 // A page also ends once it has this many routes.
 )
 
 // IsPage reports whether a key belongs to a page.
@@ -37,8 +38,8 @@ type page struct {
 	objects        []*Object // usually one; a page above MaxValueBytes is split into several
 }
 
-// pagedHosts remembers the pages of each large host by their first routes. An unchanged route keeps its address in memory from one
-// model to the next, so this file compares routes by pointer.
+// pagedHosts remembers the pages of each large host. Within a host, a page is found by its first route. An unchanged route keeps its
+// address in memory from one model to the next, so this file compares routes by pointer.
 type pagedHosts map[model.HostKey]map[*model.Route]*page
 
 // ruleEncoding encodes the changed Gateway API hosts of one model. The hosts of one HTTPRoute share their routes in memory,
@@ -46,7 +47,8 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
 	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
-	// These two caches let hosts with the same routes share the work. All routes of a small host are cached as if they were one page.
+	// These two caches let hosts with the same routes share the work. unpagedByFirstRoute is for small hosts, and treats all routes of such a
+	// host as one page. pagesByFirstRoute is for the pages of large hosts.
 	unpagedByFirstRoute map[*model.Route]*page
 	pagesByFirstRoute   map[*model.Route]*page
 }
@@ -59,10 +61,10 @@ func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
 func (e ruleEncoding) encodeHost(h *model.Host) *Object {
-	key := HostPointer(h)
+	key := HostPointer(h) // such as "host/shop.example"
 	if len(h.Routes) <= maxUnpagedRoutes {
 		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
-			delete(e.pagesByHost, h.Key())
+			delete(e.pagesByHost, h.Key()) // in case an earlier version of the host had pages
 			return &Object{Key: key, Hash: o.Hash, Body: o.Body}
 		}
 	}
@@ -124,7 +126,8 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	if n == len(routes) {
 		return true
 	}
-	// More routes follow. The page must not have room for them, and they must not add a backend to its last rule.
+	// More routes follow the page. cutPage would cut at the same place only if the page ended at a real boundary, and the next route is not a
+	// further variant of the page's last rule.
 	continuesLastRule := routes[n].Variant.ContinuesRule()
 	return p.endsAtBoundary && !continuesLastRule
 }
@@ -159,7 +162,7 @@ func encodePage(routes []*model.Route, names *profileNames) []*Object {
 		return append(encodePage(routes[:half], names), encodePage(routes[half:], names)...)
 	}
 	o := newObject(pageKeyPrefix, body)
-	o.Key += o.Hash
+	o.Key += o.Hash // newObject has computed the hash, which completes the key
 	return []*Object{o}
 }
 

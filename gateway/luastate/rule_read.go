@@ -19,17 +19,17 @@ import (
 // The type fields is a JSON object with undecoded values. read decodes one of them, and elementAt indexes a list. Both return the
 // zero value if there is no such value. A "pointer" is the key under which nginx stores an object.
 
-// decodedRule is a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends has one
-// decodedRule per backend (variant).
+// decodedRule is one backend of a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends gives
+// several decodedRules, which the model calls variants.
 type decodedRule struct {
 	match             model.Match
-	variant           model.Variant
-	route             fields
-	delegatedPrefixes []string // prefixes that are delegated to other namespaces
+	variant           model.Variant // the backend's number, from 1, and its weight; the zero value if the rule has only one backend
+	route             fields        // the JSON that says how the requests are served
+	delegatedPrefixes []string      // prefixes that are delegated to other namespaces
 }
 
-// readRules decodes the rules of a host in order. It calls load for the pages into which a large host is split.
-// An Ingress host has no such rules.
+// readRules decodes the rules of a host in order. A large host has its rules in separate objects, called pages, which have the same format
+// as a host. load returns the page with a given key. For an Ingress host, the result is empty.
 func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	var all []decodedRule
 	for _, hash := range read[[]string](host, fieldPages) {
@@ -42,7 +42,8 @@ func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	for _, rule := range read[[]fields](host, fieldRuleList) {
 		decoded := decodedRule{match: readMatch(rule), delegatedPrefixes: read[[]string](rule, fieldRuleDelegatedPrefixes)}
 		weights := read[[]uint32](rule, fieldWeights)
-		// "to" has one route number per backend, starting at 1. Only a rule with several backends has weights.
+		// "to" has one route number per backend, starting at 1. Only a rule with several backends has weights. The loop reuses decoded, and
+		// appends a copy of it for each backend.
 		for i, routeNumber := range read[[]int](rule, fieldRuleTo) {
 			if len(weights) > 0 {
 				decoded.variant = model.Variant{Number: decoded.variant.Number + 1, Weight: elementAt(weights, i)}
@@ -100,8 +101,8 @@ func describeRuleHost(host fields, refs References) []Part {
 		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "") // name, value, default
 		settings = settings.Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.delegatedPrefixes, ", "), "")
-		// describeRoute names the body size limit after an Ingress annotation. For Gateway API it is a global setting, so rename it and mark
-		// it as a default.
+		// describeRoute names the body size limit after the Ingress annotation. For Gateway API routes, the limit comes from a global setting. So
+		// rename it to that setting, and mark it as having its default value.
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
 				s.Name = "httpRouteMaxBodySize"

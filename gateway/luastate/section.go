@@ -18,8 +18,8 @@ type changes struct {
 	needsRebuild bool
 }
 
-// maxInPlaceChanges limits the fast path for a list whose length is unchanged. If more items differ, they were probably
-// just shifted by an insertion and a deletion.
+// maxInPlaceChanges is the largest number of changed items for which encode uses its fast path. If more items differ in a list of the same
+// length, they were probably just shifted by an insertion and a deletion.
 const maxInPlaceChanges = 64
 
 // encode updates the cache to a new list, and records the differences in delta. Items are compared by pointer. An unchanged item is
@@ -31,7 +31,7 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 	// Fast path: if the length is the same and few items differ, replace their objects in place.
 	if len(items) == len(s.items) {
 		if indexes := s.changedIndexes(items); len(indexes) <= maxInPlaceChanges {
-			// A renamed item shifts its neighbours. Reuse their objects at their new indexes.
+			// A renamed item sorts to another place, and shifts the items in between. Those items have only moved, so reuse their objects.
 			oldObjectsByItem := make(map[*T]*Object, len(indexes))
 			for _, i := range indexes {
 				oldObjectsByItem[s.items[i]] = s.objects[i]
@@ -54,7 +54,7 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 	objects := make([]*Object, len(items))
 	oldIndex := 0
 	for i, item := range items {
-		// Skip the old items that sort before this item. They are no longer in the list.
+		// Skip the old items that sort before this item. They have been deleted.
 		for oldIndex < len(s.items) && s.items[oldIndex] != item && less(s.items[oldIndex], item) {
 			oldIndex++
 		}

@@ -16,16 +16,17 @@ const (
 	MaxHostRouteBytes = MaxValueBytes - 32<<10
 )
 
-// RouteSizes returns upper bounds for the bytes that each route adds to its host's JSON. pathSizes covers the path, and routeSizes
-// covers everything else. Equal routes are stored once, so routeSizes is 0 for all but the first of them.
+// RouteSizes returns upper bounds for the bytes that each route adds to its host's JSON. Both results are parallel to h.Routes. pathSizes
+// covers a route's path, and routeSizes covers the rest of the route. Routes that differ only in their paths are stored once, so routeSizes
+// is 0 for all but the first of them.
 func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSizes []int64) {
-	// An encoded route names its profile: the set of nginx directives, such as buffer sizes, with which the route is proxied.
+	// An encoded route contains the name of its profile, which is a set of proxy settings such as buffer sizes. names supplies those names.
 	names := newProfileNames(defaultProfile)
 	// Remember only hashes, because the encoded routes together may be a thousand times larger than a host's limit.
 	seen := map[[sha256.Size]byte]bool{}
 	pathSizes = make([]int64, len(h.Routes))
 	routeSizes = make([]int64, len(h.Routes))
-	var j jsonWriter
+	var j jsonWriter // appends JSON to j.buf, which is emptied before each measurement
 	for i, r := range h.Routes {
 		j.buf = j.buf[:0]
 		encodeRoute(&j, r, names)
@@ -38,7 +39,7 @@ func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSi
 		}
 		j.buf = j.buf[:0]
 		j.text(r.Match.Path.Value)
-		j.text(r.Match.Path.Under) // the literal prefix of a regex, which is stored next to the pattern
+		j.text(r.Match.Path.Under) // the literal start of a regex, such as "/api/v" for "/api/v[12]", which is stored too
 		pathSizes[i] = int64(len(j.buf) + pathOverheadBytes)
 	}
 	return pathSizes, routeSizes

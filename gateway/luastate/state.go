@@ -9,9 +9,9 @@ import (
 type Object struct {
 	// Key is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
 	Key string
-	// Hash names the body: the first 128 bits of its SHA-256 as 32 hex digits; "" with Keep.
+	// Hash identifies the body. It is the first 128 bits of the body's SHA-256, as 32 hex digits. It is "" if Keep is set.
 	Hash string
-	// Body is JSON; nil with Keep. It may hold a private key: never log it.
+	// Body is the JSON, or nil if Keep is set. It may hold a private key, so never log it.
 	Body []byte
 	// Keep tells the proxy to keep its current value for the key, if it has one. Nothing is pushed.
 	Keep bool
@@ -29,18 +29,18 @@ func (o *Object) IsSkipped() bool { return o.Keep || o.TooLarge() }
 type State struct {
 	chunks    []*chunk
 	skipped   []*Object // see Object.IsSkipped
-	dictBytes int64
+	dictBytes int64     // the memory that all objects need in nginx's shared dict
 }
 
 // chunkLength is the number of objects in every chunk except the last.
 const chunkLength = 256
 
-// chunk holds consecutive objects of a State. It also has a small index, so that RemoveUsedHashes need not look at every object. The
-// index assigns each hash to a bucket by its last digits. For example, a hash that ends in "a3f" is in bucket 0xa3f.
+// chunk holds consecutive objects of a State. It also has a small index of their hashes, so that RemoveUsedHashes need not look at every
+// object. The index assigns each hash to a bucket by its last three digits. For example, a hash that ends in "a3f" is in bucket 0xa3f.
 type chunk struct {
 	objects []*Object
 	buckets [chunkLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
-	// occupied has a bit for each value in buckets, so that a search for a hash can skip most chunks.
+	// occupied is a bit set of the buckets that occur in this chunk. With it, a search for a hash can skip most chunks.
 	occupied [bucketCount / 8]byte
 }
 
@@ -64,9 +64,9 @@ func bucketOf(hash string) (bucket uint16) {
 	lastDigits := hash[max(0, len(hash)-3):]
 	for _, digit := range []byte(lastDigits) {
 		// Convert the digit without a branch. In ASCII, '0'-'9' are 0x30-0x39, and 'a'-'f' are 0x61-0x66.
-		lowBits := digit & 0x0f // 0-9 for a decimal digit, and 1-6 for a letter
-		isLetter := digit >> 6  // 0 or 1
-		value := lowBits + 9*isLetter
+		lowBits := digit & 0x0f       // 0-9 for a decimal digit, and 1-6 for a letter
+		isLetter := digit >> 6        // 0 or 1
+		value := lowBits + 9*isLetter // For example, 'a' gives 1 + 9 = 10.
 		bucket = bucket<<4 + uint16(value)
 	}
 	return bucket % bucketCount
@@ -90,7 +90,7 @@ func NewState(objects ...*Object) State {
 	return s
 }
 
-// Objects returns all objects, in a new list. They are the objects that s does not share with an empty State.
+// Objects returns all objects, in a new list. An empty State has no chunk in common with s, so unsharedObjects leaves nothing out.
 func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
 
 // unsharedObjects lists the objects in the chunks that s does not share with other.
@@ -139,7 +139,8 @@ func (s State) search(key string) (chunkIndex, index int, found bool) {
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
 	after := next.unsharedObjects(s)
-	// Merge the two sorted lists. Objects are compared by identity first, which saves most string comparisons.
+	// The shared chunks are unchanged, so only these two sorted lists need to be compared. Walk through them together. Objects are compared by
+	// memory address first, which saves most comparisons of keys.
 	for _, o := range after {
 		// Old objects that sort before o have no counterpart, so they were deleted.
 		for len(before) > 0 && before[0] != o && before[0].Key < o.Key {
@@ -168,7 +169,8 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 // The proxy stores each body once, under its hash, and several keys may share it. So when a host gets a new body, the old body can
 // only be deleted if no other object has it. The caller passes such old hashes, which are usually few among thousands of objects.
 func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
-	// Only objects in the buckets of the given hashes need a map lookup. The array tests an object, and the list tests a whole chunk.
+	// Only an object in the same bucket as one of the given hashes can have such a hash. Collect those buckets in two forms: isWanted for
+	// testing a single object, and wantedBuckets for testing a whole chunk.
 	var isWanted [bucketCount]bool
 	var wantedBuckets []uint16
 	for hash := range hashes {

@@ -70,15 +70,16 @@ func (u StoredUpstream) readPeers() {
 
 // WithPeers encodes the upstream again with a subset of its peers. All other stored settings are preserved.
 func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
-	if len(peers) == len(u.Peers) {
+	if len(peers) == len(u.Peers) { // no peer was removed
 		return u.object
 	}
 	smaller := *u.Upstream
 	smaller.Peers = peers
-	// Encode the smaller upstream to get its peer lists. The JSON calls below cannot fail, because they only handle valid JSON.
+	// The model has only a part of the stored settings, so its encoding cannot replace the stored JSON. Encode it only to get the new lists of
+	// peers. The JSON calls below cannot fail, because they only handle valid JSON.
 	var encoded fields
 	_ = json.Unmarshal(encodeUpstream(&smaller), &encoded)
-	// Within "clusters", replace only "shares", which lists the peers of each cluster.
+	// Keep the stored field "clusters", and replace only its field "shares", which lists the peers of each cluster.
 	if clusters := read[fields](u.fields, fieldClusters); clusters != nil {
 		clusters[fieldShares] = read[fields](encoded, fieldClusters)[fieldShares]
 		encoded[fieldClusters], _ = json.Marshal(clusters)

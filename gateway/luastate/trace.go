@@ -34,7 +34,8 @@ func describeTrace(f fields) filter.Settings {
 		enabled = "true"
 	}
 	settings := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
-	// Add the setting only if it is true. The value "false" is implemented by a separate filter (newtrace), which describes itself.
+	// Add the setting only if it is true. If the annotation is "false", the route gets the filter newtrace instead, and the description of
+	// that filter shows the setting.
 	if read[bool](f, fieldTraceTrust) {
 		settings = settings.Add("opentelemetry-trust-incoming-span", "true", "")
 	}

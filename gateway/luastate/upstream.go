@@ -13,9 +13,8 @@ import (
 //	{"slowStartMs": 5000, "peers": ["10.0.0.1:80", "10.0.0.2:80"], "weights": [3, 1],
 //	 "draining": ["10.0.0.3:80"], "down": ["10.0.0.2:80"]}
 //
-// Peers are flat strings, which decode five times faster than objects. "down" is a subset of "peers" and "draining".
-//
-// The jsonWriter's method positive writes a field only if its number is above zero, and fieldIfNotEmpty only if its string is not empty.
+// Each peer is a string instead of a JSON object, because strings decode five times faster. A peer in "down" is also listed in "peers" or
+// in "draining".
 func encodeUpstream(u *model.Upstream) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -30,7 +29,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodePeers(&j, u.Peers)
 		encodePods(&j, u)
 		encodeClusters(&j, u)
-		if u.Reserve { // the draining peers are fallbacks for the only ready peer
+		if u.Reserve { // the proxy may fall back to the draining peers if the only ready peer fails
 			j.trueField(fieldReserve)
 		}
 		if u.Outside { // some peers may not be pods, so a request could loop back to the gateway
@@ -182,14 +181,15 @@ func (j *jsonWriter) addresses(peers []model.Peer) {
 	j.array(len(peers), func(i int) { j.text(formatPeer(peers[i].Address)) })
 }
 
-// seconds writes a field of whole seconds, at least 1; nothing for zero.
+// seconds writes a duration as a field in whole seconds. A duration below one second becomes 1, and a duration of 0 is omitted.
 func (j *jsonWriter) seconds(name string, d time.Duration) {
 	if d > 0 {
 		j.field(name).number(max(1, int64(d/time.Second)))
 	}
 }
 
-// milliseconds writes a field of whole milliseconds, at least 1; nothing for zero.
+// milliseconds writes a duration as a field in whole milliseconds. A duration below one millisecond becomes 1, and a duration of 0 is
+// omitted.
 func (j *jsonWriter) milliseconds(name string, d time.Duration) {
 	if d > 0 {
 		j.field(name).number(max(1, d.Milliseconds()))

@@ -14,9 +14,10 @@ type upstreamSection struct {
 	objects   []*Object // sorted by the key under which they are pushed to nginx, "upstream/<ID>"
 }
 
-// encode updates the cache to a new list of upstreams, and records the differences in c. The caller keeps a combined list of all
-// objects. It can swap the objects in c.replaced in place, but must rebuild that list if an object was added or deleted.
+// encode updates the cache to a new list of upstreams, and records the differences in c. The caller keeps a combined list of all objects,
+// including hosts and certificates. It can update that list in place with the pairs in c.replaced, unless c.needsRebuild is set.
 func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
+	// Changes yields the old and the new version of each upstream that differs. One of them is nil for an addition or a deletion.
 	for old, next := range s.upstreams.Changes(upstreams) {
 		key := "upstream/" + string(cmp.Or(next, old).ID)
 		at, _ := slices.BinarySearchFunc(s.objects, key, compareObjectKey)

@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// convertedAnnotations matches the ingress-nginx annotations that this package converts. Their converters report unsupported values
-// themselves.
+// convertedAnnotations matches the ingress-nginx annotations that this package converts. They are not reported as lost here, because the
+// code that converts each of them reports any value that it cannot handle.
 var convertedAnnotations = regexp.MustCompile(
 	`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
 		`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
@@ -33,7 +33,7 @@ func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 			}
 		case "cert-manager.io":
 			addFinding(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
-		default:
+		default: // The annotation has another prefix. Report it if it seems to belong to another Ingress controller.
 			soundsLikeController := strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy")
 			if soundsLikeController || prefix == "konghq.com" {
 				addFinding(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", fullName)
@@ -94,7 +94,7 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 		return "it has a list of client addresses"
 	case authenticates || c.IngressTLS.ClientCertificates != nil:
 		return "it needs authentication"
-	case !snippetOf(p).Optional(): // the snippet restricts access, reroutes requests, or sets request headers
+	case !snippetOf(p).Optional(): // A snippet is not optional if it restricts access, reroutes requests, or sets request headers.
 		return "a snippet may control access"
 	case c.AccessFingerprint != "" || len(p.Filters.Checks) > 0: // AccessFingerprint is non-empty for any other access control
 		return "it has access control or ModSecurity"

@@ -15,9 +15,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the backend of an Ingress path to Gateway API, with its TLS settings, sticky sessions and canaries. A path holds
-// one parsed path, its Settings from annotations, and its Ingress. Findings for the migration report go to t.Notes if they are
-// informational, and to t.Lost if the conversion loses some behaviour.
+// This file converts the backend of an Ingress path to Gateway API, with its TLS settings, sticky sessions and canaries. A value of the
+// type path is one parsed path, together with its Ingress and the Settings from its annotations. Findings for the migration report go to
+// t.Notes if they only inform, and to t.Lost if the conversion loses some behaviour.
 
 // maxWeight is the largest backend weight that Gateway API allows.
 const maxWeight = 1_000_000
@@ -31,7 +31,8 @@ func (p path) usesProtocol(protocols ...model.Protocol) bool {
 	return p.Settings.Proxying != nil && slices.Contains(protocols, p.Settings.Proxying.Protocol)
 }
 
-// backendPort returns the name and number of a backend's port. One of them may be missing if the Service is not in the input.
+// backendPort returns the name and the number of the Service port that a path refers to. The Ingress gives only one of the two, so the
+// other is missing if the Service is not in the input.
 func (t *translation) backendPort(p path) snapshot.ServicePort {
 	b := p.Backend
 	if service := t.services[snapshot.Key{Namespace: p.ingress.Meta.Namespace, Name: b.Service}]; service != nil {
@@ -81,7 +82,7 @@ func (t *translation) addBackendTLSPolicy(p path) {
 	t.backendsWithTLS[key] = true
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{}) // the proxy-ssl-* annotations
 	serverName := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
-	ca := cmp.Or(tls.Secret, service+"-ca")
+	ca := cmp.Or(tls.Secret, service+"-ca") // the name of the ConfigMap with the CA, which the user has to create
 	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s",
 		ca, serverName)
 	if tls.Secret != "" {
@@ -133,13 +134,14 @@ func (p path) isCanaryOf(main path) bool {
 	return !hasAccessControl && c.InvalidReason == ""
 }
 
-// withCanaries converts the canary Ingresses of a path. A canary by weight becomes a weighted backend of the main rule. A canary by
-// header or cookie becomes a separate rule in front of it.
+// withCanaries returns the rules for a path and its canary Ingresses. main is the rule for the path itself, and comes last in the result. A
+// canary that is chosen by weight becomes a weighted backend of main. A canary that is chosen by a header or a cookie becomes a separate
+// rule in front of main.
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
 	mainBackends := slices.Clone(main.BackendRefs) // without the weights and canaries that the loop adds
-	weightScale := 0
-	mainWeight := 0
+	weightScale := 0                               // the total that the weights of all backends share; set by the first canary with a weight
+	mainWeight := 0                                // the part of weightScale that is left for the main backend
 	for _, canaryPath := range h.canaries {
 		if !canaryPath.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue

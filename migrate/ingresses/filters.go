@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// splitList splits a comma-separated header value for a CORS filter. Gateway API rejects duplicates, and any other entry next to "*".
+// splitList splits a comma-separated header value into a list for a CORS filter. It drops duplicates, and reduces a list with "*" to that
+// one entry, because Gateway API rejects both duplicates and further entries next to "*".
 func splitList[T ~string](text string) []T {
 	var all []T
 	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
@@ -39,8 +40,8 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 		MaxAge:        int32(min(max(1, settings.MaxAge), math.MaxInt32)), // Gateway API requires a positive int32.
 		AllowHeaders:  splitList[gatewayv1.HTTPHeaderName](settings.Headers),
 		ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](settings.Expose),
-		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
-		// and so allow credentials from all of them.
+		// If the origin is "*", an Ingress sends that literal "*", which browsers reject for requests with credentials. The Gateway API filter
+		// would echo each origin instead, and so really allow credentials from all origins. So leave credentials off in that case.
 		AllowCredentials: pointerOrNil(settings.Credentials && !slices.Contains(settings.Origins, "*")),
 	}
 	// Join and split the origins to remove duplicates, and to reduce a list with "*" to that entry.
@@ -83,6 +84,7 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	if !found {
 		return nil
 	}
+	// The target must be a Service in the Ingress's namespace, written as NAME.NAMESPACE.svc or NAME.NAMESPACE.svc.cluster.local.
 	shortHost := strings.TrimSuffix(m.URL.Host, ".cluster.local")
 	service, sameNamespace := strings.CutSuffix(shortHost, "."+p.ingress.Meta.Namespace+".svc")
 	// RequestMirror always sends the body and the original URI, over plain HTTP.

@@ -17,10 +17,11 @@ import (
 // label returns the hostname in a form that can be part of an object's name.
 func (h *host) label() string { return gateways.Label(string(h.name)) }
 
-// convert turns the parsed Ingresses (claims) into a Gateway, routes and policies, using migrate/framework.
-// That framework normally migrates other gateway products, such as Traefik: it calls the product's Convert function, which adds routes
-// to a Conversion, and then generates the Gateway API manifests. The manifests end up in t.Objects. The messages for the user end up in
-// t.Closed (rules that fail closed), t.Lost (behavior that is not carried over) and t.Notes.
+// convert turns the parsed Ingresses (claims) into a Gateway, routes and policies. The manifests end up in t.Objects. The messages for the
+// user end up in t.Closed (rules that fail closed), t.Lost (behavior that is not carried over) and t.Notes.
+//
+// The work is done by migrate/framework, which normally migrates other gateway products, such as Traefik. The framework calls a product's
+// Convert function, which adds routes to a Conversion. It then generates the Gateway API manifests from those routes.
 func (t *translation) convert(claims []*claim.Claim) {
 	// Present this converter to the framework as if it were a gateway product.
 	products := []framework.Product{{
@@ -34,7 +35,8 @@ func (t *translation) convert(claims []*claim.Claim) {
 			}
 		},
 	}}
-	// The Ingresses are already parsed, and their untranslated fields are reported. The framework needs only their names.
+	// Give the framework a stub for each Ingress, with only its name. The Ingresses are already parsed, and their untranslated fields are
+	// already reported.
 	in := framework.NewInput(products)
 	for _, c := range claims {
 		manifest := framework.Map{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": framework.Map{"name": c.Meta.Name}}
@@ -45,10 +47,10 @@ func (t *translation) convert(claims []*claim.Claim) {
 	refuseSetting := func(string, string, ...string) bool { return false }
 	result := framework.Convert(in, products, framework.Options{
 		Gateway: t.Gateway, GatewayClass: t.GatewayClass, Set: refuseSetting,
-		TakeOver: true, // Otherwise the framework would hide the new routes from external-dns.
+		TakeOver: true, // The new routes replace the Ingresses, so the framework must not hide them from external-dns.
 	})
 	for _, m := range result.Manifests {
-		if m.Kind != "GatewayClass" { // --gateway-class names one that exists
+		if m.Kind != "GatewayClass" { // The flag --gateway-class names an existing class, so leave out the generated one.
 			metadata := Metadata{Namespace: m.Namespace, Name: m.Name, Annotations: m.Annotations}
 			t.Objects = append(t.Objects, Object{APIVersion: m.APIVersion, Kind: m.Kind, Metadata: metadata, Spec: m.Body["spec"]})
 		}
@@ -66,9 +68,9 @@ func (t *translation) source(c *claim.Claim) *framework.Object {
 // closedField is the parent of the fields that closeRule makes up.
 const closedField = "closedRules"
 
-// closeRule prepares a rule to fail closed. The framework closes a rule if one of the input fields in its list Rule.From is closed.
-// Some rules come from no field of the Ingress, such as the rule for a server-alias. So closeRule invents a field, such as
-// "closedRules.rule1", closes it with the given reason, and returns it for the caller to add to Rule.From.
+// closeRule prepares a rule to fail closed. The framework makes a rule fail closed if one of the input fields in Rule.From is marked as
+// closed. But some rules come from no field of the Ingress, such as the rule for a server-alias. So closeRule invents a field, such as
+// "closedRules.rule1", and marks it as closed with the given reason. The caller must add the returned field to Rule.From.
 func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	t.closedRules++
 	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))
@@ -86,15 +88,17 @@ func (t *translation) listFindings(result *framework.Result) {
 				continue // the caller of closeRule has already listed it
 			case f.Level == verdict.Closed: // the rule rejects all requests
 				t.Closed = append(t.Closed, line)
-			case f.Level != verdict.NotServed:
+			case f.Level != verdict.NotServed: // Findings such as "no route is made from it" are left out.
 				t.Notes = append(t.Notes, line)
 			}
 		}
 	}
 }
 
-// httpsListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
-// because the wildcard's rules would otherwise serve it there.
+// httpsListener returns the HTTPS listener for a host, or nil if it needs none.
+//
+// A host without TLS also gets one if a wildcard host with TLS covers it. For example, HTTPS requests for shop.example.com would otherwise
+// be served by the rules for *.example.com.
 func (t *translation) httpsListener(h *host, all []*host) *framework.Listener {
 	// covers reports whether another host matches this hostname and terminates TLS. The fields tlsIngress and passthrough are nil unless
 	// an Ingress asks for TLS or for TLS passthrough on that host.
@@ -112,7 +116,7 @@ func (t *translation) httpsListener(h *host, all []*host) *framework.Listener {
 	case h.tlsIngress == nil:
 		return nil
 	}
-	if h.secret.Name == "" {
+	if h.secret.Name == "" { // The Ingress relies on headgate's default certificate.
 		h.secret = snapshot.Key{Namespace: t.Gateway.Namespace, Name: "default-certificate"}
 		addFinding(&t.Lost, h.tlsIngress, "a listener has no default certificate; create Secret %s", h.secret)
 	}

@@ -9,17 +9,17 @@ import (
 	"headgate/migrate/framework"
 )
 
-// Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds a route for each host, and passes
-// it to hook, in which that product's converter applies its annotations. To find the origin of a rule, hook can read rule.From[0],
-// which is the field of the Ingress's path, or spec.defaultBackend.
+// Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds one route per host to c, and passes
+// each route to hook. The converter for that product uses hook to apply its own annotations. To find out where a rule comes from, hook can
+// read rule.From[0], which is the field of the Ingress's path, or spec.defaultBackend.
 //
-// object is the Ingress as a tree of fields, which Key and Get navigate. Two methods of a field add a finding to the migration report:
-// Note only informs the user, while FailClosed also makes the rules that come from the field reject all requests.
+// object is the Ingress as a tree of fields, in which Key and Get select a field. A field has two methods that add a finding to the
+// migration report. Note only informs the user. FailClosed also makes all rules that come from the field reject their requests.
 func Convert(c *framework.Conversion, object *framework.Object, hook func(*framework.Route)) {
 	parsedIngress := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: object.Namespace, Name: object.Name}}}
 	object.Key("spec").Decode(&parsedIngress.Spec)
 	// Parse the spec with the daemon's own reader, whose result is called a claim. Any error makes the routes fail closed.
-	t := &translation{}
+	t := &translation{} // an empty state, only for calling the helpers that this package uses for ingress-nginx
 	claims := []*claim.Claim{}
 	input := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{parsedIngress}}
 	t.Source.NewReader().Read(input, func(_ claim.Key, read *claim.Claim) {
@@ -56,14 +56,15 @@ func Convert(c *framework.Conversion, object *framework.Object, hook func(*frame
 func (t *translation) plainRule(c *framework.Conversion, object *framework.Object, p path) *framework.Rule {
 	pathField := object.Get("spec.defaultBackend")
 	backend := object.Get("spec.defaultBackend")
-	// A fallback is the default backend. Any other path knows its indexes in spec.rules.
+	// Find the fields of the input that the path and its backend come from. The values above are for the default backend (the fallback). Any
+	// other path is spec.rules[p.Rule].http.paths[p.Index].
 	if !p.IsFallback() {
 		ingressRule := object.Get("spec.rules").Items()[p.Rule]
 		pathField = ingressRule.Get("http.paths").Items()[p.Index]
 		backend = pathField.Key("backend")
 	}
 	match := t.convertMatch(p)
-	if unmatchable.MatchString(*match.Value) {
+	if unmatchable.MatchString(*match.Value) { // the path contains "//", "." or ".."
 		pathField.Note("it is left out, because no request matches it")
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
-	canaries []path
+	canaries []path // the paths of canary Ingresses, which take a share of the requests of an entry in paths
 	// tlsIngress is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
 	tlsIngress *claim.Claim
 	secret     snapshot.Key
@@ -81,7 +81,8 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	return slices.DeleteFunc(sorted, func(h *host) bool { return len(h.paths) == 0 })
 }
 
-// addPath adds a path to a host, unless an older Ingress has the same one. A default backend (a fallback) loses without a note.
+// addPath adds a path to a host, unless an older Ingress has the same path. The migration report then gets a note, except if the path that
+// is left out is a default backend (a fallback). addPath does nothing for a nil path.
 func (t *translation) addPath(h *host, p path) {
 	if p.Path == nil {
 		return
@@ -100,8 +101,8 @@ func (t *translation) addPath(h *host, p path) {
 	}
 	winner := h.paths[duplicateIndex].ingress
 	addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
-	// Manifest files rarely have creation times, and with equal times it is unknown which Ingress wins in the cluster. So fail closed
-	// if the path that was left out restricts access.
+	// Manifest files rarely have creation times. If the times are equal, it is unknown which of the two Ingresses wins in the cluster. It may
+	// be the one whose path was left out, so fail closed if that path restricts access.
 	sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
 	if sameAge && whyRestricted(p.ingress, p.Path) != "" {
 		h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
@@ -122,7 +123,7 @@ func (p path) sameMatch(o path) bool {
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
 // is preferred to an entry with a wildcard or without hosts.
 func (h *host) readTLS(c *claim.Claim) {
-	entry := c.IngressTLS.TLSForHost(h.name)
+	entry := c.IngressTLS.TLSForHost(h.name) // nil if no entry names the host
 	for i, s := range c.IngressTLS.TLS {
 		coversHost := slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) })
 		if entry == nil && (len(s.Hosts) == 0 || coversHost) {
@@ -141,7 +142,7 @@ func (t *translation) applyHostWideSettings(h *host) {
 	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {
-		case snippetOf(p.Path).HostWideRestrictionField != "":
+		case snippetOf(p.Path).HostWideRestrictionField != "": // a snippet such as "deny all", which ingress-nginx applies to the whole host
 			h.failClosedReason = "a server-snippet restricts its host"
 		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
 			h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
@@ -170,7 +171,7 @@ func (t *translation) applyHostWideSettings(h *host) {
 func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	alias := *h
 	alias.name = a.Name
-	alias.secret.Name = ""
+	alias.secret.Name = "" // readTLS only looks for a certificate if the host has none
 	alias.passthrough = nil
 	// Use the alias's own certificate if spec.tls has one, and otherwise that of the host.
 	alias.readTLS(c)

@@ -134,7 +134,7 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 	chosen := map[snapshot.Key]*snapshot.Ingress{}
 	classes := map[string]bool{}
 	for _, in := range s.Ingresses {
-		if other := chosen[in.Key]; other != nil {
+		if other := chosen[in.Key]; other != nil { // Origin says where an object was read from.
 			return nil, fmt.Errorf("%s and %s both define Ingress %s; remove one", other.Origin, in.Origin, in.Key)
 		}
 		var classInSpec string
@@ -157,6 +157,7 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 	}
 	var claims []*claim.Claim
 	sorted := slices.SortedFunc(maps.Values(chosen), func(a, b *snapshot.Ingress) int { return a.Compare(b.Key) })
+	// Parse the chosen Ingresses. The callback receives each parsed Ingress c.
 	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: sorted}, func(key claim.Key, c *claim.Claim) {
 		claims = append(claims, c)
 		t.access[c] = t.readAccess(c, chosen[key.Key])

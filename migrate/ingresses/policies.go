@@ -16,8 +16,8 @@ import (
 // access holds the annotations of an Ingress that become EdgePolicies: source ranges, basic authentication, rate limits and references
 // to existing policies.
 type access struct {
-	// checks and limits are the specs of two EdgePolicies, and may be empty. They are separate because limit-allowlist must exempt
-	// a client only from the limits.
+	// checks and limits are the specs of two EdgePolicies, as generic maps, and may be empty. They are separate policies because
+	// limit-allowlist becomes an `except`, which must exempt a client from the rate limits but not from the other checks.
 	checks, limits framework.Map
 	// policyRefs are the policies that the Ingress references.
 	policyRefs []string
@@ -29,11 +29,12 @@ type access struct {
 
 func (a *access) converts(annotation string) bool { return slices.Contains(a.converted, annotation) }
 
-// readAccess converts the access control that an EdgePolicy can express. The claim c is the Ingress as the daemon parses it.
+// readAccess converts the access control that an EdgePolicy can express. in is the Ingress, and c is the same Ingress as the daemon parses
+// it.
 //
 // Any access control that is left over must make the routes fail closed. To find it, readAccess parses the Ingress again without the
-// converted annotations. For example, of an allow-list and an auth-url, only the allow-list is converted, and the second parse still
-// shows a restricted path.
+// converted annotations. For example, an Ingress has an allow-list and an auth-url. Only the allow-list is converted. The second parse
+// still finds the auth-url, so the routes fail closed.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
 	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (FailClosedReason). Its rules fail closed.
@@ -78,7 +79,7 @@ func networks(clients *model.IPAllowList) (all []string) {
 	return all
 }
 
-// readClients converts the source ranges. c.IPAllowList is the set of allowed networks, from which a deny-list is already subtracted.
+// readClients converts the source ranges. c.IPAllowList is the final set of allowed networks: the allow-list minus the deny-list.
 func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	if c.IPAllowList == nil {
 		return
@@ -111,11 +112,11 @@ func (a *access) readPolicyRefs(c *claim.Claim) {
 	}
 }
 
-// readBasicAuth converts basic authentication, but only with an htpasswd file in the same namespace and without "satisfy: any".
+// readBasicAuth converts basic authentication if an EdgePolicy can express it. Otherwise it leaves the annotations unconverted.
 func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	f, _ := model.FilterOf[basicauth.Filter](p.Filters.List)
 	password := f.Password
-	if password == nil || password.Digest {
+	if password == nil || password.Digest { // no password is required, or auth-type is "digest"
 		return
 	}
 	if f.Any || len(f.Except) > 0 { // "satisfy: any", or exempt paths
@@ -163,8 +164,8 @@ func (a *access) readLimits(p *claim.Path) {
 
 // whyUnconverted describes the access control of a path that its EdgePolicies do not cover, or returns "".
 func (a *access) whyUnconverted(p path) string {
-	// A snippet that is not Optional restricts access, routes, or sets request headers. Check the original path, because removing
-	// annotations can change how a snippet is classified.
+	// A raw nginx snippet is Optional only if it neither restricts access, nor routes requests, nor sets request headers. Check the original
+	// path, because removing annotations can change how a snippet is classified.
 	if !snippetOf(p.Path).Optional() {
 		return "a snippet may control access"
 	}
@@ -188,7 +189,7 @@ func (a *access) routeAnnotations() map[string]string {
 // policies returns the EdgePolicies for the rules of an Ingress.
 func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	a := t.access[c]
-	from := t.source(c).Get("metadata.annotations")
+	from := t.source(c).Get("metadata.annotations") // the field of the input from which the policies are generated
 	if len(a.checks) > 0 {
 		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-access", a.checks))
 	}

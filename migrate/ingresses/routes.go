@@ -12,9 +12,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file turns the paths of one Ingress host into Gateway API routes. For example, the Ingress shop with one TLS host becomes the
-// HTTPRoute shop on port 443, and the HTTPRoute shop-to-https on port 80, which only redirects. The routes are added to t.conversion.
-// Behaviour that cannot be converted is listed in t.Lost, for the migration report.
+// This file turns the paths of one Ingress host into Gateway API routes. For example, the Ingress "shop" with one TLS host becomes the
+// HTTPRoute "shop" on port 443, and the HTTPRoute "shop-to-https" on port 80, which only redirects.
+//
+// The routes are added to t.conversion, which collects the output. Behaviour that cannot be converted is listed in t.Lost, for the
+// migration report.
 
 const permanentRedirect = 308
 
@@ -29,7 +31,7 @@ type route struct {
 // addRoutes adds the routes of a host. httpsListener is the listener that serves it on port 443, or nil.
 func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 	var hostnames []string
-	if h.name != model.AnyHost {
+	if h.name != model.AnyHost { // AnyHost stands for an Ingress rule without a host, which becomes a route without hostnames.
 		hostnames = []string{string(h.name)}
 	}
 	routes := t.routesOf(h)
@@ -42,7 +44,8 @@ func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: hostnames, Rules: r.rules,
 			Annotations: t.access[r.ingress].routeAnnotations(), // references the same policies as the Ingress
 		}
-		// Add the hostname to the route's name if the Ingress has several hosts, or if this host is an alias.
+		// The route's name must be unique. Add the hostname to it if the Ingress has several hosts, or if this host is only an alias of the
+		// Ingress's host.
 		if len(r.ingress.Hosts) > 1 || r.ingress.Hosts[0].Name != h.name {
 			out.Name += "-" + h.label()
 		}
@@ -69,7 +72,8 @@ func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
 func (t *translation) addPassthrough(h *host, hostnames []string) {
 	p := *h.passthrough // the path whose backend receives the TLS connections
 	backend, backendProblem := t.convertBackend(p)
-	// An EdgePolicy checks only HTTP requests, so it could not protect the TLSRoute.
+	// The TLSRoute is left out if access to the path is restricted, because an EdgePolicy checks only HTTP requests and could not protect it.
+	// It is also left out if the whole host fails closed, or if the backend cannot be converted.
 	why := cmp.Or(whyRestricted(p.ingress, p.Path), h.failClosedReason, backendProblem)
 	if why != "" {
 		addFinding(&t.Lost, p.ingress, "host %s gets no TLSRoute: %s", h.name, why)
@@ -82,7 +86,8 @@ func (t *translation) addPassthrough(h *host, hostnames []string) {
 	})
 }
 
-// routesOf converts the paths of a host, and groups their rules into routes by Ingress and by the redirect to HTTPS.
+// routesOf converts the paths of a host, and groups their rules into routes. Two paths share a route if they come from the same Ingress,
+// and agree on whether HTTP is redirected to HTTPS.
 func (t *translation) routesOf(h *host) []*route {
 	var routes []*route
 	for _, p := range h.paths {
@@ -91,9 +96,11 @@ func (t *translation) routesOf(h *host) []*route {
 			continue
 		}
 		_, isRedirect := model.FilterOf[redirect.Filter](p.Filters.List)
-		// A host with TLS redirects HTTP to HTTPS, unless ssl-redirect is off, or the path already redirects elsewhere.
+		// h.tlsIngress is set if some Ingress enables TLS for the host. Such a host redirects HTTP to HTTPS, unless ssl-redirect is off, or the
+		// path already redirects elsewhere.
 		onlyHTTPS := h.tlsIngress != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
-		// Keep the rules of a path and its canaries in one route, because their order matters.
+		// Find a route with room for all of these rules. The rules of a path and its canaries must stay in one route, because their order
+		// matters.
 		at := slices.IndexFunc(routes, func(r *route) bool {
 			return r.ingress == p.ingress && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
 		})
@@ -103,7 +110,8 @@ func (t *translation) routesOf(h *host) []*route {
 		}
 		r := routes[at]
 		r.rules = append(r.rules, rules...)
-		// The last rule is that of the path itself. The rules before it belong to canaries.
+		// Prepare the redirect for this path. It matches the same requests as the last rule, which is that of the path itself. The rules before
+		// it belong to canaries.
 		toHTTPS := gatewayv1.HTTPRouteRule{
 			Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
 		}
@@ -112,8 +120,8 @@ func (t *translation) routesOf(h *host) []*route {
 	return routes
 }
 
-// fitsGRPC reports whether GRPCRoutes can express all rules of a host. It is all or nothing, because other Gateway API implementations
-// may not let GRPCRoutes and HTTPRoutes share a hostname. If the answer is no, it adds a finding for each gRPC backend.
+// fitsGRPC reports whether GRPCRoutes can express all rules of a host. A host never gets a mix of GRPCRoutes and HTTPRoutes, because other
+// Gateway API implementations may not let them share a hostname. If the result is false, each gRPC backend is reported in t.Lost.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	// All backends must speak gRPC, all rules must have a gRPC equivalent, and all routes must agree on the redirect to HTTPS.
 	usesOtherProtocol := func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) }

@@ -16,6 +16,7 @@ import (
 	"headgate/migrate/framework"
 )
 
+// requestURI is the nginx variable $request_uri, as it appears in a parsed redirect target.
 const requestURI = "${request_uri}"
 
 var (
@@ -68,7 +69,8 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	}
 	if closedReason != "" {
 		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
-		// From lists the input fields that a rule comes from. The framework makes the rule fail closed if one of them is marked as closed.
+		// A rule's field From lists the fields of the input that the rule comes from. The framework makes a rule fail closed if one of those
+		// fields is marked as closed. closeRule makes up such a field.
 		closedField := t.closeRule(p.ingress, closedReason)
 		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{closedField}}}
 	}
@@ -115,7 +117,7 @@ func (t *translation) addRedirect(p path, r redirect.Filter, rule *gatewayv1.HTT
 		Scheme: pointerOrNil(scheme), Hostname: pointerOrNil(gatewayv1.PreciseHostname(hostname)),
 		Port: pointerOrNil(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
 	}
-	if targetPath != requestURI {
+	if targetPath != requestURI { // Without a path modifier, the redirect keeps the request's URI.
 		f.Path = &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(cmp.Or(targetPath, "/"))}
 		addFinding(&t.Notes, p.ingress, "the redirect to %s keeps the query of the request", r.To)
 	}
@@ -144,7 +146,7 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 // addURLRewrite converts rewrite-target and upstream-vhost to a URLRewrite filter. It returns a reason if the rule must fail closed.
 func addURLRewrite(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closedReason string) {
 	var rewrite gatewayv1.HTTPURLRewriteFilter
-	if p.Regex && p.Filters.Rewrite.Text != "" {
+	if p.Regex && p.Filters.Rewrite.Text != "" { // Text is the value of rewrite-target.
 		rewrite.Path = convertRewrite(p)
 		if rewrite.Path == nil {
 			closedReason = "its rewrite-target replaces neither a prefix nor the whole path"
@@ -184,14 +186,16 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if parts == nil {
 		return nil
 	}
-	// The target must end with a reference to the path's last capture group, whose number is the count of opening parentheses.
+	// The target must end with a reference to the path's last capture group, as $2 is for "/api(/|$)(.*)". The number of that group is the
+	// number of opening parentheses.
 	afterPrefix := parts[2]
 	lastGroup := strings.Count(afterPrefix, "(")
 	if group != strconv.Itoa(lastGroup) {
 		return nil
 	}
-	// Gateway API always keeps the slash after the prefix. With the path "/api/(.*)", the target "/v2$1" turns /api/users into /v2users,
-	// which it cannot express. So that slash must be in the captured group, or at the end of the target's fixed part.
+	// Gateway API always keeps the slash that follows the prefix. For example, with the path "/api/(.*)", the target "/v2$1" turns /api/users
+	// into /v2users, and Gateway API cannot express that. So the slash must either be captured by the group, or be the last character of the
+	// target's fixed part.
 	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
 	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil

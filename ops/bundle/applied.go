@@ -13,11 +13,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon already redacts it,
-// but it is redacted again: the daemon's hashes could confirm a guessed secret, and an older daemon may hide less.
-// g.scrubber.hash replaces a secret with a placeholder such as "[secret 0a1b2c3d4e5f]".
-func collectState(ctx context.Context, g *collector) ([]byte, error) {
-	text, err := admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
+// collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon has already replaced
+// secrets by digests. The state is redacted again, because those digests could confirm a guessed secret, and because an older daemon may
+// hide less. bundler.scrubber.hash replaces a secret with a placeholder such as "[secret 0a1b2c3d4e5f]".
+func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
+	text, err := admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
 		return nil, err
 	}
@@ -35,16 +35,17 @@ func collectState(ctx context.Context, g *collector) ([]byte, error) {
 		o := objects[pointer]
 		list = append(list, &luastate.Object{Key: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}
-	return luastate.Concealed(luastate.NewState(list...), g.scrubber.hash), nil
+	return luastate.Concealed(luastate.NewState(list...), bundler.scrubber.hash), nil
 }
 
-func collectNginxConf(_ context.Context, g *collector) ([]byte, error) {
-	text, err := g.readAsDaemonUser(func() ([]byte, error) { return readFile(assemble.PathsOf(g.Config).Conf) })
-	return nginxconf.Redacted(text, g.scrubber.hash), err
+func collectNginxConf(_ context.Context, bundler *collector) ([]byte, error) {
+	text, err := bundler.readAsDaemonUser(func() ([]byte, error) { return readFile(assemble.PathsOf(bundler.Config).Conf) })
+	return nginxconf.Redacted(text, bundler.scrubber.hash), err
 }
 
-// safeAppliedPath matches the JSON paths in the daemon's report of its applied configuration that hold no secrets. /options is not
-// among them, because it has headers and snippets; config.txt shows its safe parts.
+// safeAppliedPath matches the parts of the daemon's report of its applied configuration that hold no secrets. A part is named by its path
+// in the JSON, such as /config/Listeners. /options is not among them, because it has headers and snippets. The bundle's file config.txt
+// shows the safe options.
 var safeAppliedPath = regexp.MustCompile(
 	`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
 		`stateDir|lastGood|manifests|ingressNginx|problems|` +
@@ -52,8 +53,8 @@ var safeAppliedPath = regexp.MustCompile(
 		`)(/|$)`)
 
 // collectApplied returns the daemon's report of its applied configuration, redacted.
-func collectApplied(ctx context.Context, g *collector) ([]byte, error) {
-	text, err := admin.FetchApplied(ctx, g.Config.RuntimeDir, "") // "" asks for the summary instead of one object
+func collectApplied(ctx context.Context, bundler *collector) ([]byte, error) {
+	text, err := admin.FetchApplied(ctx, bundler.Config.RuntimeDir, "") // "" asks for the summary instead of one object
 	if err != nil {
 		return nil, err
 	}
@@ -63,11 +64,12 @@ func collectApplied(ctx context.Context, g *collector) ([]byte, error) {
 	if err := decoder.Decode(&response); err != nil {
 		return nil, fmt.Errorf("read what the daemon has applied: %w", err)
 	}
-	return json.Marshal(g.scrubber.redactApplied("", response))
+	return json.Marshal(bundler.scrubber.redactApplied("", response))
 }
 
-// redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value. The keys below /pointers and
-// /bodies are redacted too, because they can contain hashes of secret content.
+// redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value, in which array indexes do not
+// appear. In the objects /pointers and /bodies, the names of the fields are redacted too, because they can contain hashes of secret
+// content.
 func (s *scrubber) redactApplied(path string, value any) any {
 	if safeAppliedPath.MatchString(path) {
 		return value

@@ -73,7 +73,7 @@ func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
 		if err != nil {
 			manifest.Missing[p.name] = string(c.scrubber.scrubText([]byte(err.Error())))
 		}
-		if len(text) == 0 {
+		if len(text) == 0 { // After an error, a part may still return some text, which is then added to the bundle.
 			continue
 		}
 		if err := c.addFile(archive, p.name, text); err != nil {

@@ -64,7 +64,7 @@ func parts() []part {
 }
 
 func collectVersion(_ context.Context, bundler *collector) ([]byte, error) {
-	return indentedJSON(bundler.Version, nil) // The second argument is an error to pass on, so that a call's results can be used directly.
+	return indentedJSON(bundler.Version, nil) // indentedJSON takes a value and an error. If the error is not nil, it returns that error.
 }
 
 func collectConfig(_ context.Context, bundler *collector) ([]byte, error) {
@@ -97,7 +97,7 @@ func collectErrorLog(_ context.Context, bundler *collector) ([]byte, error) {
 
 // collectNginxOutput returns the output of an nginx that the daemon has started itself.
 func collectNginxOutput(_ context.Context, bundler *collector) ([]byte, error) {
-	if bundler.Config.Proxy.Mode == config.External {
+	if bundler.Config.Proxy.Mode == config.External { // nginx runs as its own systemd unit
 		return nil, errNotApplicable // The output goes to the journal.
 	}
 	return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(bundler.Config).Output) })
@@ -193,8 +193,8 @@ func fetchMetrics(ctx context.Context, listen string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(res.Body, maxFileBytes))
 }
 
-// readAsDaemonUser calls read with the permissions of the user who owns headgate's folders. That user can write there, and could
-// otherwise make root read any file through a symbolic link.
+// readAsDaemonUser calls read with the permissions of the user who owns headgate's folders. The bundle is usually written by root. The
+// daemon's user can put a symbolic link into those folders, and could otherwise make root read any file.
 func (c *collector) readAsDaemonUser(read func() ([]byte, error)) (text []byte, err error) {
 	err = account.AsOwner(func() error {
 		text, err = read()
@@ -227,7 +227,7 @@ func readLogTail(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if over := info.Size() - maxFileBytes; over > 0 {
+	if over := info.Size() - maxFileBytes; over > 0 { // skip all but the last maxFileBytes
 		if _, err := f.Seek(over, io.SeekStart); err != nil {
 			return nil, err
 		}

@@ -15,10 +15,11 @@ import (
 	"strings"
 )
 
-// scrubber replaces secrets in a support bundle with hashes. It finds the secrets that it was told about, in all common encodings, and
-// any text that looks like a secret.
-// The hashes use a random key that is never saved. So equal secrets can be recognized within one bundle, but not even a short password
-// can be guessed from its hash.
+// scrubber replaces secrets in a support bundle with hashes. It finds the secrets that learn has registered, in all common encodings. It
+// also finds any text that looks like a secret.
+//
+// The hashes use a random key that is never saved. So equal secrets can be recognized within one bundle, but not even a short password can
+// be guessed from its hash.
 type scrubber struct {
 	key   [32]byte
 	known []string // sorted longest first, so that a whole secret is replaced before its parts
@@ -34,8 +35,8 @@ func newScrubber() *scrubber {
 // protected only by never being written to the bundle.
 const minSecretLength = 6
 
-// learn registers a secret and its encodings. Each long line also counts as a secret, because a key may appear with other line breaks
-// or indentation.
+// learn registers a secret and its encodings. Each long line of the secret is also registered by itself, because a PEM key, for example,
+// may appear with other line endings or indentation.
 func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
 	userInfo := url.UserPassword("", secret).String() // ":password", escaped as in a URL
@@ -83,8 +84,10 @@ func (s *scrubber) hash(secret string) string {
 	return "[secret " + hex.EncodeToString(mac.Sum(nil))[:12] + "]"
 }
 
-// placeholderPattern matches a secret that is already hidden, such as "[secret 0a1b2c3d4e5f]" or "[redacted]". A pattern that ends at
-// whitespace needs this alternative. Otherwise it would stop inside a placeholder, and leave the rest of the value visible.
+// placeholderPattern matches a secret that is already hidden, such as "[secret 0a1b2c3d4e5f]" or "[redacted]".
+//
+// Some patterns below match a value up to the next whitespace. They must accept a whole placeholder too, because it contains a space.
+// Otherwise, in "?a=[secret 0a1b2c3d4e5f]&b=TOKEN", the match would end after "[secret", and TOKEN would stay visible.
 const placeholderPattern = `\[(?:secret [0-9a-f]{12}|redacted(?: [0-9a-f]+)?)\]`
 
 // onlyPlaceholder matches a value that consists of one placeholder and nothing else.
@@ -117,6 +120,7 @@ func (s *scrubber) scrubText(in []byte) []byte {
 			out = strings.ReplaceAll(out, secret, s.hash(secret))
 		}
 	}
+	// For the first four patterns, the whole match is the secret. For the others, it is only the second capture group.
 	for _, whole := range []*regexp.Regexp{pemKey, webToken, joinToken, userList} {
 		out = whole.ReplaceAllStringFunc(out, s.hash)
 	}

@@ -25,14 +25,16 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// learnSecrets tells the scrubber this host's secrets, so that it can remove them from a support bundle. Unreadable files are skipped.
-// Their secrets could only appear in the output of headgate's processes, which redact them already.
+// learnSecrets tells the scrubber this host's secrets, so that the scrubber can remove them from the files of a support bundle.
+//
+// Unreadable files are skipped. Their secrets could only get into the bundle through the output of headgate's processes, and those
+// processes redact their secrets themselves.
 func learnSecrets(s *scrubber, c config.Config) {
-	learnGossipKeys(s, c.Gossip.KeyFile)
+	learnGossipKeys(s, c.Gossip.KeyFile) // the keys that protect the messages between edge hosts
 	// The daemon's user owns RuntimeDir and StateDir, and could plant a symlink there to a file that only root may read. So AsOwner
 	// runs the function with that user's file permissions.
 	_ = account.AsOwner(func() error {
-		learnGossipKeys(s, vipclient.PathsOf(c).Keyring)
+		learnGossipKeys(s, vipclient.PathsOf(c).Keyring)       // the gossip keys after a key rotation
 		learnFile(s, filepath.Join(c.StateDir, "default.key")) // the private key of the default certificate
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {
@@ -41,6 +43,7 @@ func learnSecrets(s *scrubber, c config.Config) {
 			return nil // Keep walking after an error.
 		})
 	}, c.RuntimeDir, c.StateDir)
+	// The administrator's scripts may take a token as an argument.
 	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
 		for n, argument := range command {
 			if n > 0 && len(argument) >= minSecretArgument { // index 0 is the program itself
@@ -84,7 +87,7 @@ func learnAcmeShVariables(s *scrubber, path string) {
 		return
 	}
 	for _, variable := range variables {
-		if file := variable.File("/"); file != "" {
+		if file := variable.File("/"); file != "" { // "" unless the value names an existing file below the root "/"
 			learnFile(s, file)
 		} else {
 			s.learn(variable.Value)

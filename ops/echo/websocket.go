@@ -78,7 +78,7 @@ func echoFrames(conn net.Conn, from *bufio.Reader) error {
 		}
 		switch head & opcodeMask {
 		case opPing:
-			head = head&frameFlagsMask | opPong
+			head = head&frameFlagsMask | opPong // keep the flags, and replace the opcode
 		case opPong:
 			continue
 		}
@@ -139,7 +139,7 @@ func writeFrame(to io.Writer, head byte, payload []byte) error {
 	case n <= 0xFFFF:
 		frame = binary.BigEndian.AppendUint16(append(frame, lengthIn2Bytes), uint16(n))
 	default:
-		frame = binary.BigEndian.AppendUint64(append(frame, lengthIn8Bytes), uint64(n)) // a length is not negative
+		frame = binary.BigEndian.AppendUint64(append(frame, lengthIn8Bytes), uint64(n))
 	}
 	if _, err := to.Write(append(frame, payload...)); err != nil {
 		return fmt.Errorf("write frame: %w", err)

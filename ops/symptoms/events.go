@@ -59,14 +59,16 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		}
 		// The class Fault means that something is broken. Other failures are minor, and may use only part of the rate limit for Events.
 		isMinor := summary.Class != failure.Fault
+		// Cause tells apart the Events of one object. The message cannot do that, because its numbers keep changing.
 		events = append(events, kubestatus.TrafficEvent{
 			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, LowPriority: isMinor,
 			Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
 				summary.Failed, summary.Requests, summary.Reason, diagnosis),
 		})
 	}
-	// A request for an ignored object gets 404, which counts as a failure. So without failures, nobody has asked for such an object.
-	// And while headgate runs next to another controller, the objects that it ignores are that controller's business.
+	// Now look for ignored objects. That is unnecessary in two cases:
+	//   - No request has failed. A request for an ignored object would have got 404, which counts as a failure.
+	//   - headgate runs next to another controller, which then is responsible for the objects that headgate ignores.
 	runsNextToOtherController := len(built.Shadowed) > 0
 	if len(failures) == 0 || runsNextToOtherController {
 		return events
@@ -87,7 +89,8 @@ func deservesEvent(summary failure.Summary) bool {
 	if summary.Reason == failure.Application400 && summary.Share() < minBadRequestShare {
 		return false
 	}
-	// Routine failures, such as 401 and 404, happen on every healthy site. Share is the fraction of the route's requests that failed.
+	// Routine failures, such as 401 and 404, happen on every healthy site. Recent counts the failures of the last five minutes, and Share is
+	// the fraction of the route's requests that failed.
 	return summary.Class != failure.Routine && summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
 }
 
@@ -104,7 +107,8 @@ func findObject(objects *snapshot.Snapshot, summary failure.Summary) problem.Obj
 	return object
 }
 
-// describeCause adds the Service and its pods to the explanation, if they are at fault and belong to the route's namespace.
+// describeCause returns the explanation of a failure. If the backend is at fault, it adds details about the Service and its pods, unless
+// the Service is in another namespace than the route.
 func describeCause(summary failure.Summary, observations Observations, m *model.Model) string {
 	inOtherNamespace := strings.Contains(summary.Service, "/") // such a Service is written as "namespace/name"
 	if summary.Service == "" || inOtherNamespace || !failure.Describe(summary.Reason).AboutBackend {
@@ -145,7 +149,7 @@ func RouteUsesUpstream(summary failure.Summary, upstream string) bool {
 // result is only "shop/web", because upstream IDs contain the port number.
 func upstreamPrefix(summary failure.Summary) string {
 	if _, err := strconv.Atoi(summary.Port); err != nil {
-		return summary.Backend()
+		return summary.Backend() // the Service as "namespace/name"
 	}
 	return summary.Backend() + "/" + summary.Port
 }

@@ -20,8 +20,8 @@ type IgnoredIngress struct {
 	Why string
 }
 
-// IgnoredIngresses finds the ignored Ingresses among objects. built is the result of computing the routes from those objects. An
-// Ingress for which built already reports a problem is left out, because that problem explains why it is not served.
+// IgnoredIngresses finds the ignored Ingresses among objects. built holds the routes and the problems that were computed from those
+// objects. An Ingress that has a problem is left out, because the problem already explains why it is not served.
 func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list []IgnoredIngress) {
 	served := built.ServedObjects[ingress.Kind] // the sorted keys of the Ingresses that are meant for this gateway
 	if len(served) == len(objects.Ingresses) {

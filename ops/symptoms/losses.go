@@ -16,8 +16,9 @@ const (
 	// lossShownFor is how long a partial loss is reported. After that, the lower count is probably intended. The report of a total loss
 	// does not expire.
 	lossShownFor = 30 * time.Minute
-	// minPartialLoss is how many routes or endpoints must vanish for a report if some remain. minTotalLoss applies if none remain. They
-	// prevent reports about everyday changes of a small site, such as scaling from three pods to one.
+	// A loss is reported only if it is large enough. minPartialLoss is how many routes or endpoints must vanish if some remain, and
+	// minTotalLoss is how many must vanish if none remain. This prevents reports about the everyday changes of a small site, such as scaling
+	// from three pods to one.
 	minPartialLoss = 10
 	minTotalLoss   = 2
 )
@@ -70,7 +71,7 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	switch d := l.endpoints; {
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
 		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
-	case d.isLost() && !l.routes.isLost(): // deleted routes take their endpoints with them
+	case d.isLost() && !l.routes.isLost(): // A loss of routes is already reported, and explains the loss of their endpoints.
 		lostAt := d.lostAt.UTC().Format(time.RFC3339)
 		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, d.countBeforeLoss, nodesNote)
 	}
@@ -109,8 +110,8 @@ func (l *LossDetector) Restore(r ReportedLosses) {
 
 // declineTracker watches one count, such as the number of routes, for a sudden drop.
 type declineTracker struct {
-	// peaks implements a sliding-window maximum. It holds each sample of the last lossWindow that is greater than all later samples, so
-	// peaks[0] is the maximum.
+	// peaks gives the highest count of the last lossWindow. It holds each sample of that time that is greater than all later samples, so
+	// peaks[0] is the maximum. For example, after the counts 10, 40, 30, 35 and 20, it holds 40, 35 and 20.
 	peaks []sample
 	// countBeforeLoss is the count before the loss that is being reported, or 0 if there is none.
 	countBeforeLoss int
@@ -127,6 +128,7 @@ func (d *declineTracker) isLost() bool { return d.countBeforeLoss > 0 }
 func (d *declineTracker) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
+	// End the current report, if there is one, once the count has recovered or the report has expired.
 	hasRecovered := !isMostLost(d.countBeforeLoss, count)
 	partialLossExpired := count > 0 && now.Sub(d.lostAt) > lossShownFor
 	if hasRecovered || partialLossExpired {

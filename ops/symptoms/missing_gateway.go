@@ -15,7 +15,7 @@ import (
 // requested one of its host names. No controller writes a status for such a route, so its owner would otherwise get no hint about a
 // typo in parentRefs.
 func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
-	if len(objects.Gateways) == 0 { // headgate may simply lack the permission to read Gateways
+	if len(objects.Gateways) == 0 { // headgate may lack the permission to read Gateways, and all of them would then seem to be missing
 		return nil
 	}
 	gateways := map[snapshot.Key]bool{}
@@ -29,7 +29,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 		if route.UID == "" || !allParentsMissing(route.Namespace, parents, gateways) || !slices.ContainsFunc(hosts, wasUnrouted) {
 			return
 		}
-		cause := fmt.Sprintf("there is no Gateway %s/%s", route.Namespace, parents[0].Name)
+		cause := fmt.Sprintf("there is no Gateway %s/%s", route.Namespace, parents[0].Name) // allParentsMissing is false for an empty list
 		events = append(events, kubestatus.TrafficEvent{
 			Object: problem.Object{Kind: kind, Namespace: route.Namespace, Name: route.Name, UID: route.UID},
 			Reason: "NotServed", Cause: cause, LowPriority: true,

@@ -14,15 +14,16 @@ import (
 // selector, a named targetPort that no pod has, and pods that are not ready. It returns the cause and the fix as text for a Kubernetes
 // Event, or "" if none of the causes applies.
 //
-// It also returns "" for a Service in another namespace (written "namespace/name"), about which the Event must reveal nothing.
+// summary describes the route's failed requests. The result is also "" if its Service is in another namespace, which is written as
+// "namespace/name", because the Event must reveal nothing about other namespaces.
 func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string {
 	if summary.Reason != "no-endpoints" || strings.Contains(summary.Service, "/") {
 		return ""
 	}
-	namespace, _, _ := strings.Cut(summary.Object, "/")
+	namespace, _, _ := strings.Cut(summary.Object, "/") // Object is the "namespace/name" of the Ingress or route
 	kind, _ := snapshot.KindNamed("Service")
 	service, found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: summary.Service}).(*snapshot.Service)
-	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName {
+	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName { // The causes concern only Services that select pods.
 		return ""
 	}
 	// Find the Service port that the route refers to, by name or by number.
@@ -38,7 +39,7 @@ func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string 
 	case !pods.exist:
 		return fmt.Sprintf("the selector of Service %s matches no running pod. "+
 			"Compare it with the pods' labels, and check that the pods have started.", summary.Backend())
-	case !pods.anyHasPort && port.TargetName != "":
+	case !pods.anyHasPort && port.TargetName != "": // TargetName is the targetPort, if that is a name
 		return fmt.Sprintf("no pod of Service %s has a container port named %q. Correct targetPort, or give the container's port that name.",
 			summary.Backend(), port.TargetName)
 	case !pods.anyReady:

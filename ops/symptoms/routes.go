@@ -23,18 +23,18 @@ const (
 	minErrors     = 5
 )
 
-// maxConditions bounds the work during an outage of a large site.
+// maxConditions limits the conditions for faults that do not show in the status code. It bounds the work during an outage of a large site.
 const maxConditions = 50
 
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
 //
-// routes holds the request statistics of each route. failures holds the failed requests by route and reason, and must be sorted by
-// failure.Rank, which puts the most frequent first, and routine failures such as 404 last.
-// whyClosed says why the gateway itself refuses all requests of a route (the route fails closed), or returns "".
+// routes holds the request statistics of each route. failures holds the failed requests by route and reason. It must be sorted by
+// failure.Rank, which puts the most frequent failures first, and routine failures such as 404 last. whyClosed returns the reason why a
+// route fails closed, so that the gateway itself rejects all its requests. For other routes, it returns "".
 func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
 	for _, route := range routes {
-		hasRoute := route.Service != "" // any client can cause errors that belong to no route, such as 505
+		hasRoute := route.Service != "" // Errors that belong to no route, such as 505, are ignored, because any client can cause them.
 		errorCount := math.Round(route.ErrorShare * float64(route.Requests))
 		if !hasRoute || route.ErrorShare < minErrorShare || errorCount < minErrors {
 			continue
@@ -70,7 +70,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
 	cause := summary.Explanation + ". " + summary.Advice
 	target := summary.Kind + " " + summary.Object
-	// Make up a URL for the route. A wildcard such as *.example.com becomes www.example.com.
+	// The default remedy is to explain a made-up URL of the route. A wildcard such as *.example.com becomes www.example.com.
 	host := strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)
 	remedy := "headgate explain " + shell.Quote("https://"+host+"/")
 	if summary.Reason == failure.RouteClosed {

@@ -31,7 +31,7 @@ func Kind() filter.Kind {
 		Policy:                   filter.ReadsBlock("authenticate", readBlock),
 		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
-		// The daemon keeps only those entries of Secrets that some filter may read.
+		// The daemon keeps only those entries of Secrets that some filter may read. ReadsKey selects the entries that these methods need.
 		ReadsKey: func(key string, value []byte) bool {
 			isKnownKey := hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
 			return isKnownKey || apikey.MayBeKeys(value)
@@ -49,12 +49,15 @@ type Entry struct {
 	filter.Origin          // has the field Policy, the "namespace/name" of the policy
 	Methods       []Method `json:"methods"`
 	// Inheritors lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
-	// The tags say that the list needs no redaction, and is always pushed with the route, because it differs between routes.
+	// show:"plain" means that the list holds no secret. stored:"no" means that it is pushed with each route, even if the rest of the entry is
+	// pushed once for all routes.
 	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
 // readBlock parses the block, such as [{jwt: …}, {apiKey: …}]. Each element of the list must set exactly one method.
-// b collects the errors: b.At selects a nested field, Refuse reports an error, and the field name "" means the selected field itself.
+//
+// b is the current position in the policy, and collects the errors. b.At returns a position below it, and b.Refuse reports an error. Where
+// a method of b takes the path of a field, "" means the position itself.
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
@@ -99,7 +102,7 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 // and all problems are reported at once.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	var firstErr error
-	f.List = slices.Clone(f.List)
+	f.List = slices.Clone(f.List) // Routes share filters, so work on copies of the lists.
 	for i := range f.List {
 		methods := slices.Clone(f.List[i].Methods)
 		for j := range methods {
@@ -120,8 +123,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 // admins-only, and a route adds own-login and then admins-only again. admins-only must still check the claims of company-login.
 // Otherwise the route's author could satisfy it with a login of their own.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
-	f.List = slices.Clone(f.List)
-	var claimSource *Entry
+	f.List = slices.Clone(f.List) // Routes share filters, so work on a copy.
+	var claimSource *Entry        // the entry of the latest policy so far that has an authenticate block
 	// Mentions lists the path's policies from the most general to the most specific, once for each reference.
 	policies := env.Path.Filters.AttachedPolicies().Mentions
 	for position, name := range policies {
@@ -132,6 +135,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		}
 		isFirstMention := slices.Index(policies, name) == position
 		if claimSource != nil && isFirstMention {
+			// Clip makes append copy the list, which other routes may share.
 			claimSource.Inheritors = append(slices.Clip(claimSource.Inheritors), name)
 		}
 	}

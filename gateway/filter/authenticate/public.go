@@ -11,11 +11,12 @@ import (
 	"headgate/gateway/problem"
 )
 
-// warnIfPublic warns about an OIDC login that admits everyone on the Internet: anyone can get an account at its provider,
-// and no allow block restricts the users. This is checked for each route, because the allow block may be in another
-// of the route's policies that inherits this entry's identity claims.
+// warnIfPublic warns about an OIDC login that admits everyone on the Internet. That is the case if anyone can get an account at its
+// provider, and no allow block restricts the users.
 //
-// An Entry is the authenticate block of the EdgePolicy e.Policy, and e.Inheritors names those other policies. env describes the route.
+// The entry e is the authenticate block of the EdgePolicy e.Policy. The allow block may be in that policy, or in one of e.Inheritors. Those
+// are the route's other policies that rely on this login, because they have no authenticate block of their own. The check therefore depends
+// on the route, which env describes.
 func (e Entry) warnIfPublic(env *filter.Env) {
 	publicIndex := slices.IndexFunc(e.Methods, func(m Method) bool { return m.OIDC != nil && catalog.IsPublic(m.OIDC.Issuer) })
 	if publicIndex < 0 {
@@ -25,7 +26,7 @@ func (e Entry) warnIfPublic(env *filter.Env) {
 	rules, _ := model.FilterOf[allow.Filter](env.Path.Filters.AttachedPolicies().Filters)
 	for _, block := range rules.List {
 		if block.Policy == e.Policy || slices.Contains(e.Inheritors, block.Policy) {
-			return
+			return // This allow block restricts the users of the login.
 		}
 	}
 	// env.Claim stands for the route's Kubernetes object, and has nothing to do with identity claims.

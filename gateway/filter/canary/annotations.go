@@ -16,16 +16,16 @@ const (
 
 // settings holds the annotations of a canary Ingress, which takes a share of another Ingress's traffic.
 type settings struct {
-	Enabled bool
-	claim.Canary
+	Enabled      bool
+	claim.Canary // which requests go to the canary: by Header (with a Value or Pattern), by Cookie, or by Weight out of Total
 }
 
 // Mark turns an Ingress into a canary, by setting in.Canary from its annotations. It drops settings that have no effect.
 // On a canary, only the annotations for canaries, load balancing and session affinity apply.
 func Mark(in *filter.Ingress) {
-	const nameBytes = 1024 // room for the names of the upstream, the object and the cookies
+	const nameBytes = 1024 // an allowance of memory for the names of the canary's upstream, object and cookies
 	c := annotations.Get[settings](in.Values).Canary
-	c.Total = max(c.Total, defaultWeightTotal)
+	c.Total = max(c.Total, defaultWeightTotal) // Total is 0 if canary-weight-total is not set.
 	c.Weight = min(c.Weight, c.Total)
 	// Value and Pattern both need a header, and Value takes precedence over Pattern.
 	if c.Header == "" {
@@ -39,9 +39,11 @@ func Mark(in *filter.Ingress) {
 	in.Filters.Bytes += nameBytes + len(filter.Encode(c.CanaryRule))
 }
 
-// declareAnnotations declares the canary annotations. They form a family: their Parse functions all fill in one settings value.
-// With DefaultIfInvalid, an invalid value only causes a warning. NoEffectReason says why an annotation is ignored, given the others.
-// Risk is the annotation's level in ingress-nginx's annotations-risk-level.
+// declareAnnotations declares the canary annotations. annotations.Family makes all their Parse functions fill in the same value of the type
+// settings.
+//
+// With DefaultIfInvalid, an invalid value only causes a warning. NoEffectReason returns a warning if the other annotations make this one
+// useless. Risk is the annotation's level in ingress-nginx's annotations-risk-level.
 func declareAnnotations() []annotations.Annotation {
 	affinityBehaviors := []string{"sticky", "legacy"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{

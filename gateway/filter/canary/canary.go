@@ -14,7 +14,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Prototype:            Filter{},
+		Prototype:            Filter{},              // identifies the Go type of the settings
 		Access:               filter.NeverRestricts, // The filter does no access control.
 		Module:               "canary.handler",      // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
@@ -30,8 +30,8 @@ func Kind() filter.Kind {
 // Filter chooses between a route's own backend and its canaries. An existing sticky session decides first, then each canary's
 // header and cookie in order, and then the weights. A canary without endpoints is skipped.
 type Filter struct {
-	// Session is the name of the route's sticky cookie, or "". A cookie value without a canary's Mark keeps the client
-	// on the route's own backend.
+	// Session is the name of the route's sticky cookie, or "". If a client has this cookie, and its value does not contain the Mark of a
+	// canary, the client stays on the route's own backend.
 	Session string   `json:"session,omitzero" show:"plain"`
 	List    []Canary `json:"list"`
 }
@@ -45,7 +45,7 @@ type Canary struct {
 	// Both are "" if sessions do not stick to the canary.
 	Session string `json:"session,omitzero" show:"plain"`
 	Mark    string `json:"mark,omitzero" show:"plain"`
-	// From holds the kind, namespace, name, Service and port of the canary's source. Use Source to read it.
+	// From says where the canary is defined: the kind, namespace and name of its object, and its Service and port. Use Source to read it.
 	From [5]string `json:"source" show:"plain"`
 }
 
@@ -56,7 +56,7 @@ func (c Canary) Source() model.Source {
 
 func (Filter) Kind() string { return "canary" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter. That happens while the filter waits for a reload of nginx.
 func (Filter) Optional() bool { return true }
 
 // Describe lists the filter's settings for display, with one line for each canary.

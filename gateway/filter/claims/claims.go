@@ -1,8 +1,9 @@
-// Package claims validates the references to an authenticated user's claims, such as "sub" or "groups", in the sections (blocks) of an
-// EdgePolicy. Its counterpart in the proxy is pdk/claims.lua.
+// Package claims validates the places where an EdgePolicy refers to the claims of an authenticated user, such as "sub" or "groups". Its
+// counterpart in the proxy is pdk/claims.lua.
 //
-// A filter.Block is a position in the policy that is being parsed, and b.At moves to a nested position. b.Refuse reports an error that
-// makes the policy invalid, and b.Warn reports a warning. Their first argument is a relative field path, or "" for the position itself.
+// The parameter b of its functions is the current position in the policy that is being parsed, and b.At returns a position below it.
+// b.Refuse reports an error that makes the policy invalid, and b.Warn reports a warning. Their first argument is the path of a field
+// relative to b, or "" for b itself.
 package claims
 
 import (
@@ -45,7 +46,8 @@ func CheckValue(value string) error {
 	return nil
 }
 
-// Names checks the keys of a mapping of claims, and returns those that are valid, sorted.
+// Names checks the keys of a policy's field that maps claims to something, such as {groups: [staff]}. It reports each invalid name to b,
+// and returns the valid names, sorted.
 func Names[V any](b *filter.Block, field string, byClaim map[string]V) []string {
 	b.CheckMaxLength(field, len(byClaim), MaxNames)
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(byClaim)), func(name string) bool {

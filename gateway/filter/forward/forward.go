@@ -26,7 +26,7 @@ func Kind() filter.Kind {
 	}
 }
 
-// Spec is the block as users write it.
+// Spec is the block as users write it. It maps the name of a header to the name of a claim, as in {X-User: email}.
 type Spec map[string]string
 
 // Doc describes the block.
@@ -42,7 +42,7 @@ type Filter struct {
 
 // Entry is the block of one policy.
 type Entry struct {
-	filter.Origin
+	filter.Origin // identifies the policy, whose "namespace/name" is in the field Policy
 	// Headers lists pairs of a header's name and a claim's name, such as {"X-User", "email"}.
 	Headers [][2]string `json:"headers" show:"plain"`
 }

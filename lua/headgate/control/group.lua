@@ -16,7 +16,7 @@ local _M = {}
 
 -- Yield often, because merging one quota record takes about a dozen system calls.
 local RECORDS_PER_YIELD = 100
-local PAGE_BYTES = 28 * 1024
+local PAGE_BYTES = 28 * 1024 -- GET /v1/group returns the records in pages of about this size
 local DEFAULT_HOST_COUNT = 2 -- the sender and this host
 
 --- Create the handlers of PUT and GET /v1/group.
@@ -33,7 +33,7 @@ function _M.new(deps, http)
     local shared = ngx.shared
 
     -- Add the requests that another host has allowed to this host's leaky bucket. A bucket measures requests as time.
-    -- At 10 requests per second, for example, three requests are a usage of 300,000 microseconds.
+    -- At 10 requests per second, for example, three requests are a usage of 300,000 microseconds. capacity_ms is the bucket's size.
     local function charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
         local store = deps.stores:open("rates", namespace)
         local capacity_us = capacity_ms * 1000
@@ -46,8 +46,8 @@ function _M.new(deps, http)
             deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
             return
         end
-        -- A host that still runs release 0.3 sends no namespace, so all its logouts count toward one size limit.
-        -- A second copy in the dict of the logins keeps the session revoked in case that limit has been reached.
+        -- A host that still runs release 0.3 sends no namespace. All its logouts therefore go into one store, which may fill up.
+        -- A second copy in the shared dict of the logins, with an empty session as its value, keeps the session revoked even then.
         deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
         shared.headgate_logins:set(key, "", ttl_seconds)
     end
@@ -55,12 +55,12 @@ function _M.new(deps, http)
     local function put_records()
         -- ?hosts= is the number of hosts that currently share the rate limits.
         local host_count = whole_number(ngx.req.get_uri_args().hosts) or DEFAULT_HOST_COUNT
-        local quota_file = ""
+        local quota_file = "" -- the counter file to which the latest QUOTA record belongs
         local processed = 0
         local last_quota_error
         -- Each host labels its quota counts with a random ID. With it, merge() can ignore our own counts when a host sends them back.
         local own_host_id = quotas and quotas:host_id()
-        -- All records have the same fields. Each branch names the text and the numbers according to the record's kind.
+        -- Every record consists of a kind, a key, a text and two numbers. Their meaning depends on the kind, so each branch names them.
         for kind, key, text, number1, number2 in records.each(http.read_body() or "") do
             if kind == records.RATE then
                 local namespace, usage_us, capacity_ms = text, number1, number2

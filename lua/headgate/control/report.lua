@@ -8,8 +8,8 @@ local mt = { __index = _M }
 -- Reports have no TTL, because setting the wall clock forward would expire all of them at once.
 _M.KEEP_SECONDS = 10
 local MAX_ERRORS = 20
--- How long an error from a single request stays in the report. Any client can make a request fail,
--- so the error must expire before the alert for a degraded status fires.
+-- How long an error from a single request stays in the report. Such an error makes the host's status degraded, and any client can cause
+-- one. So the error must expire before the status has been degraded for long enough to fire an alert.
 local REQUEST_ERROR_SECONDS = 180
 
 --- Create a report. The worker sets these fields afterwards:

@@ -24,7 +24,7 @@ local WORKER_KEY_PREFIX = "w/"
 --   state: this worker's view of the configuration; refresh() returns the current revision
 --   encode, decode: the JSON codec
 --   now: returns monotonic seconds
---   new_liveness_check: returns a function(pid) that reports whether a worker is alive, and whether /proc has confirmed that
+--   new_liveness_check: returns a function(pid) with two results: whether that worker counts as alive, and whether /proc has confirmed it
 --   master_pid: returns the PID of nginx's master process
 --   nginx_version: the version to report
 -- @tparam table http provides send_json(status, value)
@@ -33,7 +33,8 @@ local WORKER_KEY_PREFIX = "w/"
 function _M.new(deps, http)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
-    --- Decide whether to delete a worker's report, which stays in `meta` after the worker has exited.
+    --- Decide whether to delete a worker's report. That is necessary because a report stays in `meta` after its worker has exited.
+    -- @tparam table worker the decoded report; worker.at is the time at which it was written
     local function is_obsolete(worker, now, is_alive)
         local alive, confirmed = is_alive(worker.pid)
         if not alive then
@@ -75,7 +76,8 @@ function _M.new(deps, http)
             leaving = worker.leaving,
             failingTasks = worker.failing_tasks, -- background tasks
         })
-        -- encode() would write an empty list as {}, so the list is encoded separately. json.with() appends it to the JSON object.
+        -- encode() would write an empty list as {}, so the errors are encoded separately. json.with(object, name, value) adds a field
+        -- to a JSON object, where both the object and the value are already encoded.
         return json.with(worker_json, "errors", json.list(worker.errors or {}, encode))
     end
 

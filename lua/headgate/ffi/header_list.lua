@@ -3,8 +3,8 @@
 -- nginx fills a C array with one entry per header. An entry is { key = { len, data }, value = { len, data } }, where key is the name.
 --
 -- A Lua loop over the entries would split the JIT trace of the request. So we treat the array as plain ints, and search it with
--- C's wmemchr, which is memchr for ints. For example, to find "cookie", wmemchr looks for the length 6. A hit is the length of a name
--- only if it is the first int of an entry. Elsewhere it is a coincidence, such as a value of 6 bytes.
+-- C's wmemchr, which is memchr for ints. For example, to find "cookie", wmemchr looks for the int 6, which is the length of that name.
+-- Such a "hit" counts only if it is the first int of an entry, which is key.len. Elsewhere it is a coincidence, such as a value of 6 bytes.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -49,8 +49,8 @@ function _M.new(deps)
         return headers, header_count
     end
 
-    -- Report whether some header may have a name as long as `name`. The text is not compared, so "accept" passes for "cookie".
-    -- In return, this costs a quarter as much as reading the $http_ variable of an absent header.
+    -- Report whether the request may have the header `name`. Only the lengths of the names are compared, so a request with "accept" also
+    -- gives true for "cookie". In return, this costs a quarter as much as reading the $http_ variable of an absent header.
     local function may_have(name)
         local entries, header_count = list()
         local start = cast(INTS, entries)

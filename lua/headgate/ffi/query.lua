@@ -11,8 +11,8 @@ local _M = {}
 -- @tparam table deps
 --   get_request  returns the current request; from resty.core.base
 --   nginx        the C functions of nginx (ffi.C)
--- @treturn function read(wanted) returns a table that maps each parameter name to its first value. The values are valid until
---   the next call. Names of span.LONG bytes or more are left out, except for the name `wanted`.
+-- @treturn function read(wanted) returns a table that maps the name of each query parameter to its first value. `wanted` is the name that
+--   the caller is looking for. Other names are left out if they have span.LONG bytes or more. The values are valid until the next call.
 function _M.reader(deps)
     local get_request, C = deps.get_request, deps.nginx
     local LIST = ffi.typeof("ngx_http_lua_ffi_table_elt_t *")
@@ -39,15 +39,15 @@ function _M.reader(deps)
         for i = count - 1, 0, -1 do
             local key, value = list[i].key, list[i].value
             local name = span.of(ffi.cast(BYTES, key.data), key.len)
-            -- span.of() returns a Lua string for fewer than span.LONG bytes, and a span otherwise. A span cannot be a table key,
-            -- so a long name is stored under the equal string `wanted`. A parameter without a value gets "".
+            -- span.of() returns a Lua string for fewer than span.LONG bytes, and a span otherwise. A span can be compared with a
+            -- string, but cannot serve as a table key. So a long name is stored only if it equals `wanted`, which becomes the key.
             local is_short = key.len < span.LONG
             if is_short or name == wanted then
                 local table_key = is_short and name or wanted
                 if value.len > 0 then
                     values[table_key] = span.of(ffi.cast(BYTES, value.data), value.len)
                 else
-                    values[table_key] = ""
+                    values[table_key] = "" -- a parameter without a value
                 end
             end
         end

@@ -7,8 +7,9 @@
 --   3. the connections of other clients that have not completed their TLS handshake or request headers
 --
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
--- @tparam string interface the shared C declarations
--- @tparam number exports the address of the headgate_reclaim struct that receives install() and schedule()
+-- @tparam string interface the C declarations that both Lua states share. The headgate_* types mostly mirror nginx's structs.
+-- @tparam number exports the address of a C struct through which the main Lua state calls this code. The end of this file stores the
+--   functions install() and schedule() in it, and its field `closed` counts the closed clients.
 -- @tparam function open_table the constructor from connection_table.lua, which classifies the worker's connections
 -- @tparam function open_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
 return function(interface, exports, open_table, open_reserve)
@@ -24,8 +25,8 @@ return function(interface, exports, open_table, open_reserve)
     ]])
     exports = cast("headgate_reclaim *", exports)
 
-    -- Each *_SHARE is a fraction of the worker's connection limit. Closing must start well below 15/16: from there on,
-    -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
+    -- Each *_SHARE is a fraction of the worker's connection limit. We must start to close connections well below 15/16 of the limit.
+    -- From there on, nginx itself closes clients that have sent nothing yet, even if it has only just accepted them.
     local START_SHARE = 7 / 8
     -- In a worker with fewer than 512 connections, the gap between 7/8 and 15/16 is too small for a burst of new clients. During a flood
     -- of slow connections, closing therefore starts BURST connections below nginx's threshold, but never below EARLIEST_SHARE.
@@ -41,13 +42,13 @@ return function(interface, exports, open_table, open_reserve)
     -- A connection of the kind "receiving" waits for a request body, or uses HTTP/2. An HTTP/2 connection looks the same after its
     -- upload has finished, so an old scan could make us close a healthy client. For this kind, a scan is out of date sooner.
     local RECEIVING_SCAN_LIFETIME_MS = 1000
-    local RESCAN_SHARE = 1 / 256 -- see should_scan()
-    local SAMPLE_SIZE = 128
-    local USUAL_HEADER_TIMEOUT_MS = 60000
+    local RESCAN_SHARE = 1 / 256 -- how many calls to wait after a scan has found nothing; see should_scan()
+    local SAMPLE_SIZE = 128 -- how many numbers smallest() samples
+    local USUAL_HEADER_TIMEOUT_MS = 60000 -- the assumed timeout of a connection that has no timer
     local SHUT_RDWR = 2
-    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. For example, with a limit
-    -- of 4096, we close more than 16 of its TLS connections within one period. For the rest of that period, we then close its
-    -- new connections before their handshake.
+    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So its reconnects are limited
+    -- in each period. For example, in a worker with a limit of 4096, we may close 4096 / 256 = 16 TLS connections of one client IP in a
+    -- period. Once we have closed more, its new connections are closed before their handshake, until the period ends.
     local TLS_RECONNECTS_SHARE = 1 / 256
     local PERIOD_MS = 1000
 
@@ -72,12 +73,13 @@ return function(interface, exports, open_table, open_reserve)
         return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
     end
 
-    --- Milliseconds until nginx would give up on a connection; an estimate for HTTP/2.
+    --- Return the milliseconds from the last scan until nginx would time out a connection. For a connection without a read timer, as with
+    -- HTTP/2, the result is an estimate.
     local function time_left(slot)
         local c, tail = connections.at(slot) -- nginx's connection is declared as two structs, and `tail` has its later fields
         local deadline = tail.start_time + USUAL_HEADER_TIMEOUT_MS
         if has_timer(c.read) then
-            deadline = c.read.timer.key
+            deadline = c.read.timer.key -- the key of an nginx timer is the time at which it fires
         end
         return tonumber(deadline) - scanned_at
     end
@@ -121,6 +123,7 @@ return function(interface, exports, open_table, open_reserve)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
             local _, tail = connections.at(slot)
+            -- close() compares the last three fields with their current values, to detect that the connection has changed since the scan.
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
                 serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
@@ -128,8 +131,8 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    -- Scan the table and rebuild the candidates. The census lists the slots of the three groups, as `excess`, `pooled` and `incomplete`.
-    -- The last two groups are used only if the first one yields no candidate.
+    -- Scan the table and rebuild the candidates. census() lists the slots of the three groups from the top of this file: `excess` is
+    -- group 1, `pooled` is group 2, and `incomplete` is group 3. Groups 2 and 3 are used only if group 1 yields no candidate.
     local function scan()
         local census = connections.census()
         local spared = math.ceil(connections.limit * SPARED_SHARE)
@@ -197,7 +200,7 @@ return function(interface, exports, open_table, open_reserve)
         if tail.number ~= candidate.serial_number then
             return false -- the slot now holds another connection
         end
-        if candidate.kind == "pooled" then
+        if candidate.kind == "pooled" then -- an idle connection to a backend
             time_out(c) -- at once, so that no request can take it from the pool any more
         else
             -- nginx sees this as a client that has left, and cleans up in its usual way.
@@ -207,9 +210,9 @@ return function(interface, exports, open_table, open_reserve)
         return true
     end
 
-    --- nginx closes idle clients only when its table is nearly full. If the file descriptors would
-    -- run out before that, close them here. Idle clients may take half of the remaining capacity,
-    -- because each needs a second descriptor for its next request.
+    --- Close idle keep-alive clients, oldest first. nginx does that itself only when its table is nearly full, which is too late for a
+    -- worker that has fewer file descriptors than slots. Idle clients may take half of the capacity that the busy connections leave,
+    -- because each of them needs a second descriptor, for the backend, when its next request arrives.
     local function close_idle_clients()
         for _ = 1, MAX_CLOSED_AT_ONCE do
             local count, oldest = connections.idle_clients()
@@ -251,7 +254,7 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Close candidates until the number of busy connections is back at the threshold. Scan for new candidates when necessary.
     local function make_room()
-        if connections.limit < connections.slots then
+        if connections.limit < connections.slots then -- the file descriptors would run out before the table is full
             close_idle_clients()
         end
         -- Compare with the lower of the two thresholds, because only a scan can tell whether there is a flood.
@@ -283,7 +286,8 @@ return function(interface, exports, open_table, open_reserve)
     -- Replaces nginx's accept handler on the listening sockets.
     local function on_accept(event)
         safely(make_room)
-        -- limit_reconnects() needs the accepted connection, but nginx does not return it. So note the free one that nginx will use next.
+        -- limit_reconnects() needs the accepted connection, but nginx does not return it. So look up beforehand which free connection
+        -- nginx will use next. That is only necessary once count_closed() has seen a flood, and has started a period.
         local has_seen_tls_flood = period_end > 0
         local next_free = has_seen_tls_flood and connections.next_free()
         C.ngx_event_accept(event)
@@ -304,6 +308,8 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(on_control_accept)
 
+    -- The nginx timer with which schedule() defers a call of make_room(). It is an event, and its field `timer` is its node in nginx's
+    -- tree of timers.
     local timer = ffi.new("headgate_event")
     timer.handler = function() safely(make_room) end
     timer.log = C.ngx_cycle.log
@@ -319,8 +325,7 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    --- Hook into every listening socket. Returns the number of busy connections above which
-    -- closing starts.
+    --- Replace the accept handler of every listening socket with ours, and compute the thresholds. Returns normal_threshold.
     -- @param shape the measured sizes and offsets of the connection table in this nginx build
     -- @param trusted a C string with the CIDRs of the trusted proxies, which may have any number of slow connections
     exports.install = function(shape, trusted)

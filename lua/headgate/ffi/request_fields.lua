@@ -1,5 +1,8 @@
 --- Reads numbers directly from nginx's request structure. Reading them from variables is slower, because nginx must format them
--- and Lua must parse them. Each function returns nil if layout.fits says that our C declarations do not match the running nginx.
+-- and Lua must parse them.
+--
+-- That relies on our own C declarations of nginx's structures. The table `fits` says, for each group of structures, whether the
+-- declarations match the running nginx. If they do not, the functions here return nil.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits
@@ -13,7 +16,7 @@ pcall(ffi.cdef, "unsigned char *ngx_pnalloc(void *pool, size_t size);")
 
 local REQUEST = ffi.typeof("headgate_request *") -- our declaration of nginx's request structure
 local ATTEMPT = ffi.typeof("headgate_try *") -- nginx's record of one attempt to reach a backend
-local SIGNED = ffi.typeof("intptr_t")
+local SIGNED = ffi.typeof("intptr_t") -- nginx stores times as unsigned numbers, so -1 is only recognized after a cast
 
 --- @treturn number|nil $bytes_sent
 function _M.bytes_sent()

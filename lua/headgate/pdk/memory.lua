@@ -16,26 +16,28 @@ function _M.new(now, max_bytes)
     return setmetatable({ now = now, values = {}, expiries = {}, bytes = 0, max_bytes = max_bytes }, mt)
 end
 
---- @tparam string key a keyed hash from pdk.sign, never the credential itself
--- @tparam number stamp the request's configuration version (r.stamp)
+--- Look up a value. A value that was computed from another version of the configuration is not returned.
+-- @tparam string key a keyed hash of a credential, never the credential itself
+-- @tparam number config_version the version of the configuration that the request uses
 -- @return the value, or nil
-function _M:get(key, stamp)
+function _M:get(key, config_version)
     local expires_at = self.expiries[key]
-    if expires_at and stamp == self.stamp and self.now() < expires_at then
+    if expires_at and config_version == self.stamp and self.now() < expires_at then
         return self.values[key]
     end
     return nil
 end
 
---- @tparam number stamp the configuration version from which the value was computed
+--- Store a value. self.stamp remembers the configuration version to which all cached values belong.
+-- @tparam number config_version the version of the configuration from which the value was computed
 -- @tparam number seconds the time to live
 -- @tparam number bytes the size of the value
-function _M:set(key, stamp, value, seconds, bytes)
+function _M:set(key, config_version, value, seconds, bytes)
     bytes = bytes + ENTRY_BYTES
-    if stamp ~= self.stamp or self.bytes + bytes > self.max_bytes then
+    if config_version ~= self.stamp or self.bytes + bytes > self.max_bytes then
         clear(self.values)
         clear(self.expiries)
-        self.stamp = stamp
+        self.stamp = config_version
         self.bytes = 0
     end
     self.values[key] = value

@@ -17,7 +17,7 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- The router keeps the paths over which a regex may take precedence in a second, optional table of the same form.
+    -- The router keeps most paths in host.paths. The prefixes over which a regex may win are in a second, optional table of the same form.
     local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
@@ -68,12 +68,13 @@ end
 --   publish    publish(report) receives the whole report of the current request after each change
 --   revision   returns the revision of the configuration that is being served
 --   address    returns the client IP
--- @treturn table the wrappers router, upstreams and clients, and the callbacks note, refused and ambiguous
+-- @treturn table the wrappers router, upstreams and clients, and the callbacks note, refused and ambiguous. The handler calls the wrappers
+--   as methods, as in router:host(...), so their first parameter `_` is the unused self.
 function _M.watch(deps)
     local report = {}
     local router, upstreams, clients = {}, {}, {}
 
-    -- The request handler calls this function first, so it starts a new report.
+    -- Look up the virtual host for a hostname. The request handler calls this function first, so it starts a new report.
     function router.host(_, name, config_version)
         -- The last result is the Gateway listener, or a text that says why there is none.
         local host, load_failed, reject_status, listener_or_reason = deps.router:host(name, config_version)
@@ -97,7 +98,7 @@ function _M.watch(deps)
         local route, captures, err = deps.router:match(host, path)
         report.path = tostring(path)
         report.error = err
-        local host_of_rule = route and route.rule and route.rule.host -- may be less specific, such as a wildcard
+        local host_of_rule = route and route.rule and route.rule.host -- the rule may come from a less specific host, such as *.example.com
         report.host = host_of_rule or host.id or host.name
         report.route = route and describe(host, route, report.path)
         deps.publish(report)

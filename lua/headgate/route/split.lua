@@ -11,11 +11,14 @@ function _M.bounds(n, weights)
     return bounds
 end
 
---- Pick one of the choices at random, using the cumulative weights from bounds().
--- @tparam function random as math.random
+--- Pick one of the choices at random, using the cumulative weights from bounds(). For example, with the bounds { 1, 4, 6 }, a random number
+-- from 0 to 6 selects the first choice if it is below 1, the second if it is below 4, and otherwise the third.
+-- @tparam function random returns a number from 0 to 1, like math.random
 function _M.pick(choices, bounds, random)
     local n = random() * bounds[#bounds]
-    if n < bounds[1] then -- with two choices, this avoids the loop, which LuaJIT would fail to compile
+    -- The first and the last choice are handled outside the loop. So the common case of two choices never enters the loop, which LuaJIT
+    -- would fail to compile.
+    if n < bounds[1] then
         return choices[1]
     end
     for i = 2, #choices - 1 do

@@ -1,14 +1,16 @@
 --- The store holds the state that filters share between workers, such as rate limit buckets, bans,
 -- circuit breakers and logouts. Filters get it from pdk.store(kind, namespace).
 --
--- It is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. Here each
--- Kubernetes namespace has a share, so a flood of requests to one tenant cannot displace the entries of another. To enforce the shares,
--- a second dict, the index, has a list for each store with a reference to each of its entries (store_index.lua).
+-- A store is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. Here,
+-- each Kubernetes namespace has a share, so a flood of requests to one tenant cannot displace the entries of another.
+--
+-- The values of all stores are in one shared dict. A second shared dict, the index, enforces the shares. For each store, the index has a
+-- list of references to that store's entries (store_index.lua).
 --
 -- Values are numbers, booleans or strings of up to 20 bytes; only the kind "texts" has room for longer ones. A key must be unique across
 -- namespaces, for example by containing the name of its policy.
 local store_index = require "headgate.shared.store_index"
-local increment = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally" -- increment(dict, key) adds 1 to a number in a shared dict
 
 local LONGEST_KEY = store_index.LONGEST_KEY
 
@@ -41,6 +43,8 @@ local BATCH_SIZE = 64
 -- How many references in the index are checked for expiry whenever an entry is created. It is more than one, so that the sweep keeps up
 -- with any rate of new entries.
 local SWEPT_PER_NEW_ENTRY = 3
+-- The background sweep checks SWEPT_PER_SECOND references per round, spread over all stores. It repeats the round for a store in which
+-- it finds many expired entries.
 local SWEPT_PER_SECOND = 1000
 local MAX_SWEEP_ROUNDS = 10
 -- The maximum number of expired entries that are freed at once when the dict is out of memory.
@@ -69,7 +73,8 @@ end
 local function record_evictable(self, key, entry_id)
     local account = self.account
     local used, limit = account:usage()
-    -- A namespace with a limit of 0 has no entry that a new one could replace, so create() must check for room and refuse.
+    -- If the namespace's limit is 0, it has no entry that a new one could replace. Clearing can_evict makes create() refuse further
+    -- entries.
     self.can_evict = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
@@ -101,13 +106,14 @@ local function refuse(self)
     self.count_overflow()
     if self.kind.when_full == "reset" then
         self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
-        -- Incrementing the number of resets makes all entries of the store obsolete; see `generation` in new_store().
+        -- Incrementing the number of resets drops all entries of the store. Each reference in the index records the number under which its
+        -- entry was written (its "generation"), and an entry with an earlier number is obsolete.
         increment(self.registry.index, self.resets_key)
     end
     return false, ERR_FULL
 end
 
---- Create an entry, unless the key has one.
+--- Create an entry that expires after `seconds`, unless the key has one. Returns true, or false and an error.
 local function create(self, key, value, seconds)
     local registry, entries = self.registry, self.entries
     -- A store that can evict always accepts the entry, and makes room later, in record_evictable. Other stores need room now.
@@ -165,7 +171,7 @@ local function storage_key(self, key)
     if key ~= self.last_key then
         self.last_key = key
         self.last_short_key = #key <= LONGEST_KEY and key or self.registry.hash(key)
-        if self.legacy_dict then
+        if self.legacy_dict then -- the dict of release 0.3
             migrate_legacy_entry(self, key, self.last_short_key)
         end
     end
@@ -252,7 +258,7 @@ local Registry = {}
 --   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
 --   kinds             replaces KINDS in tests
 function _M.new(deps)
-    local has_legacy_entries = deps.previous and deps.previous:get_keys(1)[1]
+    local has_legacy_entries = deps.previous and deps.previous:get_keys(1)[1] -- fetches at most one key, to see whether there is any
     local self = setmetatable({
         entries = deps.entries,
         index = deps.index,

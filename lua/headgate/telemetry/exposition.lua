@@ -19,10 +19,10 @@ local _M = {}
 
 -- The output is sent in chunks of this many routes, upstreams or series.
 local ITEMS_PER_CHUNK = 64
--- A series is a C struct with all counters of one route or upstream, in its array `slot`. That array starts at index 0, whereas the
--- slot numbers in metrics.lua start at 1.
+-- A "series" is a C struct with all counters of one route or upstream, most of them in its array `slot`. That array starts at index 0,
+-- but the slot numbers from metrics.lua start at 1. So this file subtracts 1 from each slot number.
 local SERIES = ffi.typeof("headgate_series")
-local BUCKETS = metrics.BUCKETS
+local BUCKETS = metrics.BUCKETS -- the number of buckets of a histogram
 -- The label of a route is one string with its host, Ingress, Service and so on, separated by line feeds. The compact line separates
 -- these fields by tabs, so a tab within a field becomes a space.
 local LABEL_REPLACEMENTS = { ["\n"] = "\t", ["\t"] = " " }
@@ -56,7 +56,7 @@ local function write_route(buf, label, series, failures)
     write_histogram(buf, series, metrics.DURATION_SLOT)
     write_histogram(buf, series, metrics.UPSTREAM_TIME_SLOT)
     buf:put("\t")
-    -- Write the number of requests for each combination of method and status.
+    -- series.count has the number of requests for each combination of method and status. decode() returns the combination of an index.
     for code_index = 0, metrics.MAX_CODES do
         if series.count[code_index] > 0 then
             local status, method = metrics.decode(series, code_index)
@@ -73,12 +73,12 @@ end
 local function write_routes(dict, buf, send_chunk, yield)
     local upstreams = {}
     local series = SERIES()
-    -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID.
+    -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID so far.
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
         if label then
             metrics.read(dict, id, series)
-            local upstream = metrics.upstream_of(label)
+            local upstream = metrics.upstream_of(label) -- nil if the label belongs to a route
             if upstream then
                 local labels = 'upstream="' .. escape(upstream) .. '"'
                 upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) } -- a copy, because `series` is reused
@@ -110,8 +110,9 @@ local function write_used_upstreams(each_used, buf, send_chunk)
     send_chunk(buf:get())
 end
 
--- A writer is a function(buf, scrape, item, metric_name) that appends the lines of one item, such as an upstream. `scrape` holds the
--- data for all metrics; see _M.write. The *_writer functions create writers.
+-- The remaining metrics are written in Prometheus's format by "writers". A writer is a function(buf, scrape, item, metric_name) that
+-- appends the lines of one item, such as an upstream. `scrape` holds the data for all metrics; see _M.write. The functions named
+-- *_writer create a writer, and write_refusals and write_connections are writers themselves.
 
 local function upstream_counter_writer(slot)
     return function(buf, _, upstream_item, name)
@@ -139,7 +140,8 @@ end
 
 local SLOT = metrics.UPSTREAM_COUNTER_SLOTS -- the slot number of each counter of an upstream, by name
 
--- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
+-- Write how many requests an upstream has refused: SLOT.broken counts those refused at its concurrency limit, and SLOT.overflowed those
+-- refused by its queue.
 local function write_refusals(buf, _, upstream_item, name)
     local refused_at_limit = upstream_item.series.slot[SLOT.broken - 1]
     local refused_in_queue = upstream_item.series.slot[SLOT.overflowed - 1]
@@ -196,8 +198,8 @@ local function items_and_writer(scrape, name)
     if definition then
         return scrape[definition.list], definition.write
     end
-    -- The counters of filters, such as logins_total, come as finished lines of text. For the remaining metrics, such as requests_total,
-    -- there are no such lines, because the compact lines already have their values.
+    -- Two kinds of metrics have no entry in WRITERS. The counters of filters, such as logins_total, come as finished lines of text.
+    -- The metrics of routes, such as requests_total, are already in the compact lines, so filter_counters.lines returns no lines for them.
     return filter_counters.lines(scrape.dict, name), write_line
 end
 
@@ -241,7 +243,7 @@ function _M.write(scrape, send_chunk, yield)
     write_used_upstreams(scrape.each_used, scrape.buf, send_chunk)
     scrape.upstreams = write_routes(scrape.dict, scrape.buf, send_chunk, yield)
     scrape.workers, scrape.websockets = metrics.workers(scrape.dict, scrape.alive)
-    scrape.dropped = scrape.dict:get("dropped") or 0
+    scrape.dropped = scrape.dict:get("dropped") or 0 -- for metrics_dropped_total
     scrape.states = { "active", "reading", "writing", "waiting" }
     scrape.once = { true }
     for _, family in ipairs(families) do

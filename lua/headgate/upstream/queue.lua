@@ -4,7 +4,7 @@
 -- Each worker publishes the length of that list and its oldest ticket in shared counters, from
 -- which every worker can estimate how many requests are ahead of its own. If a worker dies, its
 -- counters are cleared, and so its requests leave the queue.
-local increment = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally" -- increment(dict, key) adds 1 to a number in a shared dict, and returns the result
 
 local max, min = math.max, math.min
 
@@ -64,7 +64,7 @@ function _M:join(limit, deadline)
     if self:total() >= limit then
         return nil
     end
-    -- Count first and check again, because another worker may be adding a request right now.
+    -- Another worker may be adding a request at the same moment. So publish the new length first, and then check the limit again.
     publish(self, self.length, self.length.value + 1)
     self.deps.counters:fence() -- a memory barrier, so that other workers see the new length
     if self:total() > limit then
@@ -89,7 +89,7 @@ function _M:join(limit, deadline)
     return waiter
 end
 
---- Make the oldest request of this worker check whether it may go on.
+--- Wake the oldest request of this worker, so that it checks whether it is its turn.
 function _M:wake()
     if self.first then
         self.first.semaphore:post(1)
@@ -129,10 +129,11 @@ function _M:ahead()
     -- Each slot of a shared counter holds the value of one worker.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
+        -- gap is the number of tickets by which that worker's oldest request is ahead of ours. It is 0 if none of its requests wait.
         local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
         if gap > 0 then -- that worker has an older ticket than this worker
-            -- self.stalled_ticket has missed its turn (see the next function). A worker that still holds that ticket, or an even older
-            -- one, is stuck, and its requests are not waited for.
+            -- yield_to() sets self.stalled_ticket to a ticket that has not used its turn in time. A worker that still holds that ticket, or
+            -- an even older one, is stuck. Its requests do not count as being ahead.
             local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
             if is_stuck then
                 still_stalled_ticket = self.stalled_ticket
@@ -151,7 +152,8 @@ end
 
 --- Detect a stuck worker. For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker
 -- comes first. If that is still so after STALL_SECONDS, ticket 7 counts as stalled, and this worker's requests overtake it.
--- @tparam number|nil ticket the ticket for which this worker leaves free room unused; nil if there is no free room or no older ticket
+-- @tparam number|nil ticket the older ticket of another worker for which this worker is waiting although the upstream has room. It is nil
+--   if the upstream has no room, or if no older ticket exists.
 function _M:yield_to(ticket)
     local now = self.deps.now()
     if ticket ~= self.yielding_to then

@@ -22,17 +22,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A job hands one connection to this process. It is one message on a SOCK_SEQPACKET socket, with three file descriptors: the encrypted
-// socket, the plaintext socket, and a file with the Settings in JSON.
-// The message holds the ID of the Settings, followed by a preface. If this process is the TLS server, the preface is the data that was
-// already read from the client. If it is the TLS client, it sends the preface before the handshake.
+// The stream process hands each connection to this process as a "job". A job is one message on a SOCK_SEQPACKET socket:
+//   - It carries three file descriptors: the encrypted socket, the plaintext socket, and a file with the TLS Settings in JSON.
+//   - Its data is the ID of the Settings, followed by a preface. If this process is the TLS server, the preface is the data that was
+//     already read from the client. If this process is the TLS client, the preface is data to send before the handshake.
 //
 // After the handshake, this process writes the byte Established to the plaintext socket, or an error message if the handshake failed.
 const (
 	Established      = 0
 	HandshakeTimeout = 10 * time.Second
 
-	jobFiles    = 3
+	jobFiles    = 3 // the number of file descriptors in a job
 	maxJobBytes = 192 << 10
 	// maxConfigs is the maximum number of parsed Settings in the cache.
 	maxConfigs = 1024
@@ -104,9 +104,8 @@ type parsedSettings struct {
 
 type settingsCache map[ID]parsedSettings
 
-// newTunnel builds the tunnel for one job, which will relay between the encrypted and the plaintext socket. It closes the files.
-// It returns nil if the job is incomplete or its sockets cannot be used,
-// which happens when the process runs out of file descriptors.
+// newTunnel builds the tunnel for one job, which will relay between the encrypted and the plaintext socket. It closes the files. It returns
+// nil if the job is incomplete or its sockets cannot be used, which happens when the process runs out of file descriptors.
 func (cache settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	defer func() {
 		for _, f := range files {
@@ -144,6 +143,7 @@ func (cache settingsCache) get(id ID, file *os.File) parsedSettings {
 		parsed.isClient = s.Peer != nil // Peer holds the settings for connecting to a backend
 		parsed.tls, parsed.err = s.tlsConfig()
 	}
+	// Delete entries until there is room for a new one. If the cache is not full, the loop ends at once.
 	for other := range cache {
 		if len(cache) < maxConfigs {
 			break

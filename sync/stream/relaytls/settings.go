@@ -78,10 +78,12 @@ func (p *Peer) tlsConfig() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read the client certificate: %w", err)
 		}
+		// Always present this certificate, even if its CA is not among those that the backend lists as acceptable.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &clientCert, nil }
 	}
 	if len(p.DNSNames)+len(p.URIs) > 0 {
-		// The built-in verification can only check the name that was sent as SNI, so verify replaces it.
+		// The built-in verification can only check the name that was sent as SNI. Turn it off, and let p.verify check both the chain and the
+		// names.
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(s tls.ConnectionState) error { return p.verify(s.PeerCertificates, c.RootCAs) }
 	}

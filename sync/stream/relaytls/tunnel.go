@@ -16,8 +16,8 @@ import (
 const (
 	// Each direction of a connection starts with a small buffer, and switches to a large buffer once a read fills the small buffer.
 	smallBuffer, largeBuffer = 2 << 10, 32 << 10
-	// orphanTimeout is how long a write may stall on an orphaned connection. A connection is orphaned once the stream process has closed
-	// the plaintext socket, and so no longer counts it toward its limits.
+	// orphanTimeout is how long a write may stall on an orphaned connection. A connection is orphaned once the stream process has closed the
+	// plaintext socket. The connection limits of the stream process then do not count it, so it must not stay open forever.
 	orphanTimeout = time.Minute
 )
 
@@ -31,7 +31,7 @@ type tunnel struct {
 }
 
 // run performs the handshake, reports its result on the plaintext socket, and copies data until both directions have ended.
-// The result is the single byte Established, or else the text of the error.
+// The result is the single byte Established after a successful handshake, and otherwise the text of the error.
 func (t *tunnel) run(ctx context.Context) {
 	var decrypting sync.WaitGroup
 	defer decrypting.Wait()
@@ -57,9 +57,9 @@ func (t *tunnel) run(ctx context.Context) {
 	_ = t.plain.CloseRead()
 	_ = tlsConn.CloseWrite() // sends TLS close_notify
 	_ = t.CloseWrite()       // sends TCP FIN
-	// The other direction may still carry data, so wait for it before the deferred calls close the sockets.
+	// The decrypting direction may still carry data. Wait until it has ended too, because the deferred calls close the sockets.
 	if raw, err := t.plain.SyscallConn(); err == nil {
-		_ = raw.Read(hungUp) // blocks until hungUp returns true
+		_ = raw.Read(hungUp) // reads no data: it calls hungUp whenever the socket becomes readable, until hungUp returns true
 	}
 }
 
@@ -69,7 +69,7 @@ func (t *tunnel) closeSockets() {
 }
 
 func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
-	if t.config.err != nil {
+	if t.config.err != nil { // the TLS settings could not be parsed
 		return nil, t.config.err
 	}
 	wrap := tls.Server
@@ -78,7 +78,7 @@ func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 			return nil, err
 		}
 		wrap = tls.Client
-		t.preface = nil
+		t.preface = nil // It has been sent, so Read must not return it as received data.
 	}
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
@@ -96,7 +96,7 @@ func copyData(to io.Writer, from io.Reader) error {
 			written, _ = to.Write(buffer[:n])
 		}
 		switch {
-		case written < n, errors.Is(err, io.EOF):
+		case written < n, errors.Is(err, io.EOF): // the write has failed, or the data has ended
 			return nil
 		case err != nil:
 			return err
@@ -136,7 +136,8 @@ func (t *tunnel) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Write writes to the TCP socket. It waits for a slow receiver without limit, unless the connection is orphaned.
+// Write writes to the TCP socket. It waits for a slow receiver without limit, unless the connection is orphaned. The write deadline only
+// serves to check that at intervals.
 func (t *tunnel) Write(b []byte) (int, error) {
 	written := 0
 	for {

@@ -27,7 +27,7 @@ type Spec struct {
 // Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	Server *forwardauth.Server `json:"server"`
-	// Issuer is the host of the server.
+	// Issuer is the hostname of the server. It becomes the claim "iss" of each user whom the server admits.
 	Issuer string `json:"issuer" show:"plain"`
 	// Claims is parallel to Server.CopiedResponseHeaders: Claims[i] is the identity claim that is read from the response header
 	// Server.CopiedResponseHeaders[i].
@@ -35,14 +35,13 @@ type Conf struct {
 	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
 
-	// CA names the ConfigMap with the server's CAs. CASetting identifies the policy's field, for error messages.
+	// CA names the ConfigMap with the server's CAs. CASetting identifies the policy's field "ca", for error messages.
 	CA        claim.Ref     `json:"-"`
 	CASetting claim.Setting `json:"-"`
 }
 
-// Read validates the spec, reports its problems to b, and returns the settings, whose references Resolve looks up later.
-// b is the current position in the policy, so ".url" names a field below it. The package claims deals with the claims of an identity,
-// such as sub. The package claim is unrelated, and describes what a Kubernetes object asks for.
+// Read validates the spec, and returns the settings. The objects that they reference are looked up later, by Resolve. Read reports problems
+// to b, which is the current position in the policy. A path such as ".url" names a field below that position.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	url, err := annotations.ParseRemoteURL(spec.URL)
 	if err != nil {
@@ -51,7 +50,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	}
 	server, err := forwardauth.NewServer(url, spec.SignIn)
 	if err != nil {
-		b.Refuse(".signIn", "%v", err)
+		b.Refuse(".signIn", "%v", err) // The server is usable anyway, so go on and report other mistakes too.
 	}
 	// With RelaysDenials, the server's redirects and refusals are passed on to the client.
 	server.RelaysDenials = spec.Style == "forward-auth"
@@ -60,12 +59,13 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 			{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"},
 		}
 	}
-	server.URLSetting = b.Setting(".url")
+	server.URLSetting = b.Setting(".url") // the field about which later problems with the URL are reported
 	const minTimeout, maxTimeout = time.Millisecond, time.Minute
 	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, minTimeout, maxTimeout).Milliseconds()
 	if spec.CA != "" && !url.TLS {
 		b.Refuse(".ca", "the URL has no TLS; write https://, or remove the field")
 	}
+	// claims.Names validates the keys of spec.Claims, such as "sub", and returns them sorted.
 	c := &Conf{
 		Server: server, Issuer: url.Host, Claims: claims.Names(b, ".claims", spec.Claims), CA: b.Ref(spec.CA), CASetting: b.Setting(".ca"),
 	}
@@ -88,15 +88,15 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if c.Server, err = c.Server.Resolve(env); err != nil {
 		return nil, err
 	}
-	// A server without an upstream is a route of this gateway itself.
+	// Upstream is empty if the URL points to a route of this gateway itself. There is no certificate to verify then.
 	if c.Server.TLS && c.Server.Upstream != "" {
 		c.Verified = new(call.VerifiedTLSTarget(env, c.Server.Upstream, c.Server.URL.Host, ca))
 	}
 	return &c, nil
 }
 
-// Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
-// Add takes a name, a value and a default value. AddComputed adds a value that headgate computes, which is reported only when it changes.
+// Describe lists the settings for display. It reuses forwardauth's description, and replaces the names of annotations with the names of the
+// policy's fields.
 func (c Conf) Describe() filter.Settings {
 	toFieldNames := strings.NewReplacer(
 		"time-out of auth-url", "timeout",
@@ -109,6 +109,7 @@ func (c Conf) Describe() filter.Settings {
 	for i := range list {
 		list[i].Name = toFieldNames.Replace(list[i].Name)
 	}
+	// AddComputed adds a value that users do not set, which is shown only when it changes. Add also takes a default value.
 	if c.Verified != nil {
 		list = list.AddComputed("verified TLS", string(filter.Encode(c.Verified)))
 	}

@@ -12,8 +12,8 @@ import (
 // This file supports identity providers whose public hostname the edge hosts cannot resolve. The edge hosts then connect to
 // the field internalURL, or to their own HTTPS listener. Browsers and tokens keep using the public hostname.
 //
-// Spec holds the provider's settings as the policy has them. A Fetch tells the daemon which keys and endpoints to download from the
-// provider, and lists the servers that it may contact for that.
+// A Spec holds the provider's settings as they are written in the policy. A Fetch is the daemon's order to download the provider's keys and
+// endpoints, and lists the servers that the daemon may contact for that.
 
 // checkInternalURL validates the field internalURL, and reports errors to b.
 func checkInternalURL(b *filter.Block, spec Spec) {
@@ -51,10 +51,11 @@ func (f *Fetch) ServerOf(u URL) claim.URL {
 	return internal.Server
 }
 
-// addInitialServer resolves the server for the first request to the provider (discovery or jwksURL), adds it to the Fetch,
-// and returns the problems to report. fetched is the result of the daemon's last download, and is empty before the first.
+// addInitialServer finds the server for the first request to the provider, which goes to the OIDC discovery document or to the policy's
+// jwksURL. r.addServer looks the server up, and records it in r.fetch. The result lists the problems to report. fetched is the result of
+// the daemon's last download, and is empty before the first download.
 //
-// If the issuer's hostname does not exist in DNS, this gateway may be serving it, so the gateway's own listener is tried.
+// If the issuer's hostname does not exist in DNS, this gateway itself may be serving that hostname, so the gateway's own listener is tried.
 // There is no such fallback for a jwksURL, because a tenant could then request any path from hosts that are deliberately private.
 func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Provider) []problem.Problem {
 	if s.spec.InternalURL != "" {
@@ -65,24 +66,25 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 	dnsErrorIndex := slices.IndexFunc(problems, func(p problem.Problem) bool {
 		return p.Reason == problem.UnresolvedExternalName && !p.Warning
 	})
-	if dnsErrorIndex < 0 || s.spec.KeysURL != "" {
+	if dnsErrorIndex < 0 || s.spec.KeysURL != "" { // KeysURL is the policy's field jwksURL.
 		return problems
 	}
-	// Only logins have the field internalURL, so only their message suggests it.
+	// The issuer's hostname does not resolve. For an OIDC login, replace the message with one that suggests internalURL. Other authentication
+	// methods do not have that field.
 	if s.spec.Login {
 		problems[dnsErrorIndex] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName,
 			"host "+problem.Quote(initialURL.Server.Host)+
 				" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
 				"provider's Service, such as http://keycloak.auth.svc:8080")
 	}
-	// The result is "" unless the URL is https and has one of the gateway's own ports.
+	// Fall back to the gateway's own HTTPS listener. The result is "" unless the URL is https and has one of the gateway's own ports.
 	listener := r.env.OwnListenerUpstream(&initialURL.Server)
 	if listener == "" {
 		return problems
 	}
 	r.fetch.Servers[initialURL.Origin()] = Server{Upstream: listener}
 	if fetched.Err == "" {
-		return nil // the gateway serves the provider, or the first fetch is about to find out
+		return nil // Either the download through the listener has worked, or it has not been tried yet.
 	}
 	problems[dnsErrorIndex].Message += "; meanwhile headgate tries its own HTTPS listener"
 	return problems

@@ -15,24 +15,25 @@ import (
 	"headgate/gateway/model"
 )
 
+// prefix is the start of the name under which a Provider is pushed to the proxy.
 const prefix = "provider-"
 
-// Shared registers Provider as a type of value that is pushed once for all routes. Its name is a hash of its content,
-// and is not shown, because an HMAC secret could be guessed from it.
+// Shared registers Provider as a type of value that is pushed once for all routes. The name of such a value contains a hash of its content.
+// That name is not shown to users, because an HMAC secret could be guessed from the hash.
 func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Prototype: Provider{}} }
 
 // Provider is pushed to the proxy once for all routes that accept its tokens. The tag "show" says how a field is redacted for
 // display: "plain" shows it, and "url" hides the secret parts of a URL.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
-	// Keys is empty until the first fetch has succeeded. nginx workers can also fetch newer keys themselves, and cache them under
-	// KeysID. KeysID changes with the keys and never repeats, or workers would mistake an old cache entry for newer keys.
+	// Keys is empty until the first fetch has succeeded. nginx workers can also fetch newer keys themselves, and cache them under KeysID. So
+	// KeysID changes whenever Keys changes, and an ID is never used twice. Otherwise workers would mistake an old cache entry for newer keys.
 	Keys   []jwk.Key `json:"keys"`
 	KeysID string    `json:"keysID"`
-	// JWKS is nil for keys from a Secret.
+	// JWKS is the URL from which workers fetch newer keys. It is nil for keys from a Secret.
 	JWKS *Endpoint `json:"jwks,omitzero"`
 
-	// These are set only for logins.
+	// The following endpoints and settings are set only for OIDC logins.
 	AuthorizationURL string    `json:"authorizationURL,omitzero" show:"url"`
 	EndSessionURL    string    `json:"endSessionURL,omitzero" show:"url"`
 	Token            *Endpoint `json:"token,omitzero"`
@@ -43,7 +44,7 @@ type Provider struct {
 
 	// Fetch is nil for keys from a Secret.
 	Fetch *Fetch `json:"-"`
-	// Pending is set until its first fetch has ended.
+	// Pending is true until the first fetch for this provider has ended.
 	Pending bool `json:"-"`
 }
 
@@ -61,12 +62,12 @@ type Fetch struct {
 	// ID identifies the download. Keys that were already fetched stay in use as long as it does not change.
 	ID     string
 	Issuer string
-	// KeysURL is "" if discovery is to find it.
+	// KeysURL is the URL of the JWKS. It is "" if the URL is to be found by OIDC discovery.
 	KeysURL string
 	// InternalURL is the policy's field internalURL: another address at which the gateway reaches the provider. Use ServerOf and
 	// IsInternal to apply it.
 	InternalURL string
-	// Login asks for the endpoints of a login.
+	// Login is true if the endpoints for an OIDC login are needed as well as the keys.
 	Login bool
 	// CA holds the trusted CAs as PEM. If it is empty, the system's CAs are used.
 	CA []byte
@@ -87,7 +88,8 @@ func Pending(providers []*model.Shared) bool {
 
 // share pushes the provider to the proxy, and returns the name by which routes refer to it.
 func (p Provider) share(env *filter.Env) string {
-	// Fetch and Pending are not part of the JSON, but a change to them must also give a new name.
+	// The name is a hash of the content. Fetch and Pending are not part of the JSON, but a change to them must also give a new name, so their
+	// printed form is appended to the JSON.
 	fetch := filter.ValueOr(p.Fetch, Fetch{}) // the zero value if p.Fetch is nil
 	content := fmt.Append(filter.Encode(p), fetch, p.Pending)
 	name := prefix + filter.Hash(content)

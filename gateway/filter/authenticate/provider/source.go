@@ -15,7 +15,7 @@ import (
 
 const maxIssuerBytes = 512
 
-// Spec holds the policy fields that the methods jwt and oidc have in common: issuer, jwksURL, secret and ca.
+// Spec holds the policy fields that the methods jwt and oidc have in common: issuer, jwksURL (here KeysURL), secret and ca.
 type Spec struct {
 	Issuer, KeysURL, Secret, CA string
 	// InternalURL, if set, is the server to connect to instead of the issuer's public host, such as the Service of a provider that runs
@@ -26,8 +26,9 @@ type Spec struct {
 }
 
 // Source says where an issuer's keys come from: a Secret, a JWKS URL, or OpenID discovery.
-// This package does no I/O. Resolve describes the necessary requests in a Fetch, which the daemon then runs in the background. When
-// the result changes, Resolve is called again, and copies the keys and endpoints into the Provider that is pushed to the proxy.
+//
+// This package does no I/O. Source.Resolve describes the necessary requests in a Fetch, which the daemon then runs in the background. When
+// the result changes, Resolve is called again. It copies the keys and endpoints into a Provider, which is pushed to the proxy.
 type Source struct {
 	spec      Spec
 	namespace string
@@ -35,7 +36,8 @@ type Source struct {
 	keysField, caField, internalURLField claim.Setting
 }
 
-// Read validates the spec, and reports its problems to b.
+// Read validates the spec, and reports its problems to b, the current position in the policy. A path such as ".issuer" names a field below
+// that position.
 func Read(b *filter.Block, spec Spec) Source {
 	keysField := ".issuer"
 	hasUnprintable := strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) })
@@ -52,7 +54,7 @@ func Read(b *filter.Block, spec Spec) Source {
 		if _, err := ParseURL(spec.KeysURL); err != nil {
 			b.Refuse(keysField, "%v", err)
 		}
-	default:
+	default: // The keys are found by OpenID discovery.
 		checkDiscoveryIssuer(b, spec)
 	}
 	checkInternalURL(b, spec)
@@ -96,7 +98,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
-	fetched := filter.ValueOr(env.Provider(s.fetchID()), snapshot.Provider{})
+	fetched := filter.ValueOr(env.Provider(s.fetchID()), snapshot.Provider{}) // the result of the last fetch, or else an empty one
 	return fetched.Endpoints
 }
 
@@ -104,7 +106,7 @@ func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
 // It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
 func (s Source) fetchID() string {
 	text := fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login)
-	// Earlier releases have stored keys under IDs without this part. Leaving it out when it is empty keeps those keys after an upgrade.
+	// Earlier releases have stored keys under IDs without InternalURL. So add it only if it is set, or an upgrade would lose those keys.
 	if s.spec.InternalURL != "" {
 		text = fmt.Appendf(text, " %q", s.spec.InternalURL)
 	}
@@ -132,7 +134,8 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 
 // resolveServers records the servers that the daemon may contact for its next fetch.
 func (s Source) resolveServers(r resolver, fetched snapshot.Provider) {
-	// The first request is for the discovery document or the keys. Its problems are only warnings as long as earlier keys are available.
+	// The first request is for the keys, or else for the discovery document. As long as keys from an earlier fetch are available, problems
+	// with its server are only warnings.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
 	serverProblems := s.addInitialServer(r, initialURL, fetched)
 	for _, serverProblem := range serverProblems {
@@ -153,8 +156,8 @@ func (r resolver) copyFetchResult(fetched snapshot.Provider, p *Provider) {
 	p.Pending = fetched.Pending()
 	p.Keys = fetched.Keys
 	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, r.fetch.KeysURL))
-	// The proxy stores the keys that it fetches itself under KeysID, so an ID must never come back. If the provider goes from the keys
-	// A to B and back to A, the time KeysSince gives the second A a new ID.
+	// nginx workers cache the keys that they fetch themselves under KeysID, so an ID must never be used twice. The hash therefore includes
+	// KeysSince, the time at which the keys last changed. If the provider goes from the keys A to B and back to A, the second A gets a new ID.
 	hashInput := fmt.Append(nil, r.fetch.ID, fetched.KeysSince)
 	hashInput = filter.Append(hashInput, p.Keys) // appends the keys as JSON
 	p.KeysID = filter.Hash(hashInput)

@@ -16,9 +16,9 @@ const maxURLBytes = 2048
 
 // URL is a validated URL of an identity provider, such as its JWKS or token endpoint.
 type URL struct {
-	// Server holds the scheme, host and port. Its own Target is empty.
+	// Server holds the scheme, host and port. Its field Target is not used.
 	Server claim.URL
-	// Authority is the Host header, and Target the path with the query.
+	// Authority is the value for the Host header. Target is the path with the query.
 	Authority, Target string
 }
 

@@ -7,9 +7,9 @@
 --   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
 --   log       at the end: cleans up
 --
--- Without a cache, the load balancer is told a request's upstream in advance. A cached request may never need the backend, so
--- cache.begin hides the upstream, and the balancer asks the cache for it on a miss. cache.resume makes the upstream visible again,
--- so that the log phase attributes the request to it.
+-- Without a cache, the load balancer is told a request's upstream in advance. But a request that the cache answers never needs the
+-- backend. So cache.begin hides the upstream from the balancer, which asks for it only after a cache miss. When the response arrives,
+-- cache.resume makes the upstream visible again, so that the log phase attributes the request to that upstream.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -21,7 +21,8 @@ local zones = require "headgate.filter.cache.zones"
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
--- The values of $upstream_cache_status. True means that nginx serves a cached entry; false means that the backend has responded.
+-- FROM_CACHE has an entry for each value of $upstream_cache_status. It is true if nginx serves a cached entry without waiting for the
+-- backend, and false if the backend has responded.
 local FROM_CACHE = {
     HIT = true, STALE = true, UPDATING = true,
     MISS = false, EXPIRED = false, REVALIDATED = false, BYPASS = false,
@@ -37,7 +38,8 @@ local function url_key(namespace, hash)
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
 
---- Return the request headers, including credentials that were removed to hide them from the backend. These may identify the user.
+--- Return the headers that the client has sent. That includes r.withheld, the credentials that were removed from the request to hide them
+-- from the backend, because they may identify the user.
 local function client_headers(r)
     local all = headers.all(r)
     if r.withheld then
@@ -108,7 +110,8 @@ function _M.new(pdk)
         return conf
     end
 
-    -- Create the request's cache state, the `lookup`. The false fields are placeholders, so that the table is never resized on a hit.
+    -- Create the request's cache state r.cache, which the other functions call `lookup`. The fields that are false here are filled in
+    -- later. Creating them in advance means that the table is never resized on a cache hit.
     function hooks.arrived(conf, r)
         r.cache = {
             conf = conf,
@@ -119,10 +122,13 @@ function _M.new(pdk)
         }
     end
 
-    --- @treturn boolean true if nginx should look the request up; false if it bypasses the cache
+    --- Compute the request's cache key, and tell nginx to look it up, unless the request must bypass the cache.
+    -- @treturn boolean true if nginx will look the request up; false if it bypasses the cache
     local function start_lookup(conf, r, lookup)
-        -- The key is built in three steps: the first adds the URL and returns its hash, the second adds the headers and the user, and
-        -- finish adds the URL's generation, a number that changes with each invalidation.
+        -- key_builder builds the key in three steps:
+        --   1. begin_with_url adds the URL, and returns the URL's hash.
+        --   2. add_route_and_variant adds what else the response may depend on, such as headers and the user.
+        --   3. finish adds the URL's generation, a number that changes each time the URL is invalidated.
         local hash = key_builder.begin_with_url(r)
         lookup.url = url_key(conf.namespace, hash)
         lookup.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
@@ -142,7 +148,7 @@ function _M.new(pdk)
         end
         -- One URL can have several variants, for example one per user. If the request needs no special variant, the URL identifies it.
         lookup.variant = variant == "" and lookup.url or variant
-        lookup.error_page_statuses = r.intercepts
+        lookup.error_page_statuses = r.intercepts -- the set of statuses whose responses are replaced by an error page
         -- A URL bypasses the cache for a while after a response that could not be stored.
         local use_cache, generation = response_store.admits(lookup)
         if use_cache then
@@ -162,6 +168,7 @@ function _M.new(pdk)
         if not uses_cache then
             -- Turn proxy_cache off explicitly, because an earlier route of this request may have turned it on.
             ngx.var.hg_cache = "off"
+            -- If there is no backend either, respond with 503. Otherwise, the request goes on to the backend.
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
@@ -188,15 +195,17 @@ function _M.new(pdk)
         end)
     end
 
-    --- Handle the response of a backend. nginx needs buffering to store it. Any other response is
-    -- passed on as it would be without a cache, so that streams are not held back.
+    --- Handle a response that comes from the backend: store it if possible, or invalidate the cache after a write. nginx must buffer a
+    -- response in order to store it. Any other response is passed on as it would be without a cache, so that streams are not held back.
     local function handle_backend_response(conf, r, cache_status)
         local lookup = r.cache
         local stored = false
-        -- If nginx was told to look up the key but reports no cache status, there is nothing to store. A cacheable request that
-        -- bypassed the cache is examined, however: if its response could be stored, the next request for the URL uses the cache again.
-        local is_cacheable_request = lookup.variant
-        local bypassed_cache = not lookup.upstream_id
+        -- response_store examines the response to a cacheable request in two cases:
+        --   - nginx has looked the key up, and reports a cache status. The response may then be stored.
+        --   - The request has bypassed the cache. If its response could have been stored, the next request for the URL uses the
+        --     cache again.
+        local is_cacheable_request = lookup.variant -- start_lookup sets it only for a cacheable request
+        local bypassed_cache = not lookup.upstream_id -- only cache.begin sets it
         if is_cacheable_request and (cache_status or bypassed_cache) then
             stored = response_store.on_response(lookup, cache_status)
         elseif lookup.is_write and ngx.status < FIRST_ERROR then
@@ -212,7 +221,7 @@ function _M.new(pdk)
     -- Runs when the response headers are available, whether they come from the backend or from the cache.
     function hooks.received(conf, r)
         local lookup = r.cache
-        local was_looked_up = lookup.upstream_id
+        local was_looked_up = lookup.upstream_id -- only cache.begin sets it
         local cache_status = was_looked_up and get("upstream_cache_status") or nil
         cache.resume(lookup)
         if FROM_CACHE[cache_status] then

@@ -7,7 +7,7 @@ local claims = require "headgate.pdk.claims"
 local credentials = require "headgate.pdk.credentials"
 local encode = require("headgate.pdk.text").encode
 local ffi = require "ffi"
-local CONTROLS = require("headgate.pdk.http").head.CONTROLS
+local CONTROLS = require("headgate.pdk.http").head.CONTROLS -- a string that lists the control characters
 
 local C, byte, gsub, ipairs = ffi.C, string.byte, string.gsub, ipairs
 
@@ -43,8 +43,10 @@ end
 
 local function noop() end
 
---- Extend conf.set so that it also sets one more header. Chained closures replace a loop, because LuaJIT compiles short loops badly.
--- `entry` is one policy's entry of conf.list. read_claim takes the claims that this policy has verified, and returns the header's value.
+--- Add one header to conf.set, the function that sets all headers. The new conf.set calls the previous one, and then sets this header.
+-- This chain of closures takes the place of a loop over the headers, because LuaJIT compiles short loops badly.
+-- @tparam table entry one policy's entry of conf.list
+-- @tparam function read_claim takes the claims that this policy has verified, and returns the header's value
 local function add_header_setter(conf, entry, name, read_claim)
     local req = ngx.req
     local set_previous = conf.set
@@ -68,7 +70,7 @@ function _M.new()
             for _, header in ipairs(entry.headers) do
                 local name, claim = header[1], header[2]
                 add_header_setter(conf, entry, name, claims.reader(claim, route))
-                -- "policy" says who sets the header, as opposed to an external authentication server.
+                -- Make the proxy remove the client's value. "policy" means that a policy sets the header, and not an authentication server.
                 credentials.declare_identity(route, name:lower(), "policy")
             end
         end

@@ -4,16 +4,16 @@ local byte, char, floor, sub = string.byte, string.char, math.floor, string.sub
 
 local _M = {}
 
--- The wire types. Types 1 and 5 have a fixed size in bytes.
+-- The wire types. A field of the type BYTES starts with its length. Types 1 and 5 have a fixed size in bytes.
 local VARINT, BYTES = 0, 2
 local FIXED_SIZES = { [1] = 8, [5] = 4 }
-local MAX_REPEATS = 1024
+local MAX_REPEATS = 1024 -- how often one field may occur in a message that is read
 local MINUS_ONE = ("\255"):rep(9) .. "\1" -- the encoding of -1, which is also the longest varint
 
 -- Encode an integer in groups of 7 bits, lowest first. The top bit of each byte says that another byte follows.
 local function varint(n)
     if n < 0 then
-        return MINUS_ONE
+        return MINUS_ONE -- -1 is the only negative number that callers may pass
     elseif n < 128 then
         return char(n)
     end
@@ -36,7 +36,7 @@ end
 -- Decode the varint at `pos`, and return its value and the position after it.
 local function read_varint(text, pos)
     local n = 0
-    for i = 0, #MINUS_ONE - 1 do
+    for i = 0, #MINUS_ONE - 1 do -- a varint has at most 10 bytes
         local b = assert(byte(text, pos + i), "the message ends too early")
         n = n + (b % 128) * 128 ^ i
         if b < 128 then

@@ -11,7 +11,8 @@ local huge, lower = math.huge, string.lower
 
 local _M = {}
 
--- These headers and those in http.DESCRIBING describe the original request or steer the gateway, so the client's values are dropped.
+-- These headers describe the original request or steer the gateway, so the client's values are dropped. http.DESCRIBING adds further
+-- headers with which proxies describe the original request.
 local GATEWAY_HEADERS = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -50,7 +51,7 @@ function _M.prepare(headers, server_is_backend)
         custom_writers = {}, -- the custom headers other than Host; write(buffer, r) expands the value
         dropped = DROPPED, -- the client's headers that are not copied
     }
-    if #headers > 0 then -- a custom header also replaces the client's
+    if #headers > 0 then -- also drop each client header that has the name of a custom header
         prepared.dropped = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS, custom)
     end
     for lower_name, header in pairs(custom) do
@@ -82,6 +83,7 @@ local function add_default_headers(prepared, r)
     local custom = prepared.custom_by_name
     local scheme, host = r:scheme(), r:authority()
     local client_ip = r.get("remote_addr")
+    -- uri_buffer keeps the URI for the three headers that need it. value_buffer is overwritten by each value that passes through it.
     read_variable(r, "request_uri", uri_buffer)
     add_default(custom, "X-Sent-From", "nginx-ingress-controller") -- the value that ingress-nginx sends
     add_default(custom, "X-Original-URL", value_buffer:reset():put(scheme, "://", host, uri_buffer))

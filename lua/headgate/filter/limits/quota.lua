@@ -24,14 +24,15 @@ end
 --- Create the counter. `pdk` provides the proxy's services to filters.
 function _M.new(pdk)
     local ngx = ngx
-    local files = pdk.builtin.quota_files -- nil if the proxy has no state directory
+    -- files:add() changes a client's count in a file, and never raises it above the quota. `files` is nil without a state directory.
+    local files = pdk.builtin.quota_files
     local group = files and pdk.group -- exchanges counts with the other gateway hosts; nil on a single host
     local next_log_time = 0
     local self = {}
 
-    --- Return the description of a limit's current period, in the form that files:add takes.
-    -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
-    -- evict the counts of authenticated clients.
+    --- Return a table that describes a limit's current period: the name of its counter file, and the time at which it ends.
+    -- @tparam string kind "addresses" if clients are counted by IP address, or "identities" if they are counted by who they are. The two
+    -- use separate files, because an attacker with many IP addresses must not evict the counts of authenticated clients.
     local function current_period(limit, kind, now)
         -- The period is cached in limit.addresses or limit.identities. Compute it again when it has ended, or the clock was set back.
         local period = limit[kind]
@@ -50,8 +51,10 @@ function _M.new(pdk)
 
     local increment_error_metric = pdk.counter("quota_errors_total")
 
-    --- Take the place of files:add while the file cannot be used. For example, if the file had reached 40 when it became unwritable,
+    --- Change a count in shared memory, because the file cannot be used. For example, if the file had reached 40 when it became unwritable,
     -- and 5 requests have come since, then the counter in shared memory is 5, and this host's count is 45.
+    -- @tparam table store the shared memory, which works like a shared dict
+    -- @tparam table period from current_period(); the caller has set period.requests to the highest count that this host may reach
     -- @treturn number this host's count before the change
     local function add_in_memory(store, period, key, change, count_in_file, now)
         local max_count = period.requests
@@ -63,13 +66,14 @@ function _M.new(pdk)
         end
         local new_count = count_in_file + count_in_memory
         local exceeds_quota = change > 0 and new_count > max_count
-        if count_in_memory < 0 or exceeds_quota then
+        if count_in_memory < 0 or exceeds_quota then -- a negative count means that a request was given back that memory never counted
             store:incr(memory_key, -change) -- undo the change
         end
         return new_count - change
     end
 
-    -- Add `change` (1 or -1) to a client's count. Return the count of all hosts before the change, and the seconds until the period ends.
+    -- Add `change` (1 or -1) to a client's count. Return the sum of all hosts' counts before the change, and the seconds until the period
+    -- ends. A request that would exceed the quota is not counted.
     local function change_count(limit, key, kind, change)
         local now = ngx.now()
         local period = current_period(limit, kind, now)

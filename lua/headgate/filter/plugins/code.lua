@@ -15,16 +15,18 @@ local _M = {}
 -- @treturn[2] string the error, which begins with the file and line if they are known
 function _M.load(definition)
     local file = definition.name .. ".lua"
-    -- The prefix tags the plugin's stack frames, "t" forbids precompiled bytecode, and library.new() supplies the restricted globals.
+    -- The prefix in the chunk's name marks the plugin's stack frames. "t" forbids precompiled bytecode, and library.new() supplies the
+    -- restricted globals.
     local chunk, err = load(definition.source, budget.PLUGIN_CHUNK_PREFIX .. file, "t", library.new())
     if not chunk then
         return nil, err
     end
-    -- The budget relies on a debug hook, which JIT-compiled loops never call.
+    -- The CPU budget is enforced by a debug hook, which JIT-compiled loops never call. So code that may loop must be interpreted.
     if not definition.finite then
         jit.off(chunk, true) -- true: also for the functions that the chunk defines
     end
-    local ok, plugin = budget.run(false, chunk) -- false: always enforce the budget
+    -- budget.run works like pcall. Its first argument, false, says that the code may loop, so the top-level code always has a budget.
+    local ok, plugin = budget.run(false, chunk)
     if not ok then
         return nil, plugin -- `plugin` holds the error message in this case
     end

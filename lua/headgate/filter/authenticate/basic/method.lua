@@ -11,7 +11,8 @@ local _M = { title = "a password" } -- names the method in messages
 --- Implement forwardPassword. The Authorization header is normally withheld from the backend; restore it if this method has
 -- authenticated the request.
 local function restore_password(conf, policy, r)
-    -- The client's identity claims are stored under the policy's name. Their issuer shows which method has produced them.
+    -- The request stores the client's identity claims under the policy's name. The policy may have several methods, and the claim iss shows
+    -- which of them has authenticated the request.
     local claims = r[policy]
     if not claims or claims.iss ~= conf.issuer then
         return
@@ -37,8 +38,10 @@ function _M.new(pdk)
         local route_namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name, ... }
         local same_namespace = policy_namespace == route_namespace
 
-        -- Report whether the Authorization header belongs to this policy and must be withheld. The header is left for the backend if
-        -- the policy does not know the user, or if the route is in the policy's namespace and the policy exempts the path.
+        -- Report whether the request's Authorization header is meant for this policy, and must therefore be withheld. In two cases, the
+        -- header is left for the backend, which may have passwords of its own:
+        --   - The policy does not know the user.
+        --   - The policy exempts the request, and the route is in the policy's own namespace.
         local function recognizes(r)
             local user = r.get("remote_user") -- the user name that nginx has parsed from the header
             if not user then
@@ -64,7 +67,10 @@ function _M.new(pdk)
         end
     end
 
-    -- Return the user's claims; nil if the request has no Basic credentials; or nil and an HTTP status.
+    -- Check the request's password. There are three possible results:
+    --   - the user's claims, if the password is right
+    --   - nil, if the request has no Basic credentials
+    --   - nil and an HTTP status, if the check has failed
     function hooks.identify(conf, r)
         local header = credentials.read(r, "authorization") or ""
         if header:sub(1, #"basic "):lower() ~= "basic " then
