@@ -37,7 +37,7 @@ func RunWithTB(ctx context.Context, f func(t testing.TB)) (err error) {
 		err = tb.failures
 	}()
 	f(tb)
-	return nil
+	return nil // the deferred function replaces this result with the reported failures
 }
 
 // runCleanups runs the cleanups in reverse order of registration.

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isolatedVariable is the environment variable that marks the child process of Isolate. Its value is the number of the measured core.
-// It has no HEADGATE_ prefix, because headgate rejects unknown variables with that prefix.
+// isolatedVariable is the environment variable that marks the child process of Isolate. Its value is the number of the core on which the
+// measured processes run. It has no HEADGATE_ prefix, because headgate rejects unknown variables with that prefix.
 const isolatedVariable = "BENCH_ISOLATED_CORE"
 
 // CorePolicy says how a benchmark uses the CPU cores.
@@ -34,8 +34,9 @@ const (
 // Isolated reports whether this process was started by Isolate.
 func Isolated() bool { return os.Getenv(isolatedVariable) != "" }
 
-// Isolate runs this program again with the same arguments in a new network namespace, and returns its exit code.
-// In that namespace, all of 10.244.0.0/16 is local. Benchmarks use it for pods, because the API server rejects loopback endpoints.
+// Isolate runs this program again with the same arguments in a new network namespace, and returns its exit code. In that namespace, all
+// addresses of 10.244.0.0/16 are local. Benchmarks use these addresses for pods, because the API server rejects loopback addresses as
+// endpoints.
 //
 // The child runs in its own session with HighPriority. When ctx ends, Isolate sends it SIGTERM and waits. It needs root and iproute2.
 func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
@@ -46,9 +47,10 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("find the program itself: %w", err)
 	}
-	// The child inherits affinity and niceness from the thread that starts it, and Pdeathsig fires when that thread exits.
+	// Stay on one thread. The child inherits its CPU affinity and niceness from the thread that starts it, and Pdeathsig fires when that
+	// thread exits.
 	runtime.LockOSThread()
-	measured, err := applyCorePolicy(policy)
+	measuredCore, err := applyCorePolicy(policy)
 	if err != nil {
 		return 0, err
 	}
@@ -58,7 +60,7 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	// The shell sets up the network, and then replaces itself with this program ($0) and its arguments ($@).
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
-	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measured))
+	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measuredCore))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	// With its own session, the child gets Ctrl-C only once, through this process, and does not share the priority of the user's shell.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM, Setsid: true}

@@ -21,7 +21,8 @@ type Priority int
 const (
 	// HighPriority is for the measured processes and the benchmark itself, so that other work on the machine disturbs them less.
 	HighPriority Priority = -10
-	// NormalPriority is for other processes of the measured host. They get a tenth of a core when they compete with HighPriority.
+	// NormalPriority is for the other processes of the measured host. If such a process competes with one of HighPriority for a core, it gets
+	// about a tenth of that core.
 	NormalPriority Priority = 0
 	// IdlePriority is for processes that would run on another machine in production. They only use otherwise idle CPU time.
 	IdlePriority Priority = 19
@@ -71,14 +72,14 @@ func setPriorityOfThreads(pid int, priority Priority) (changed bool, err error) 
 	return changed, nil
 }
 
-// setThreadPriority sets a thread's nice value and time slice with sched_setattr(2).
-// Since Linux 6.12, sched_runtime is the time slice of a normal thread. Older kernels always report 0.
+// setThreadPriority sets a thread's nice value and time slice with sched_setattr(2). Since Linux 6.12, attr.Runtime is the time slice of a
+// normal thread. Older kernels always report 0 there.
 func setThreadPriority(id int, priority Priority) (changed bool, err error) {
 	attr, err := unix.SchedGetAttr(id, 0)
 	if err != nil {
 		return false, err
 	}
-	if attr.Policy != unix.SCHED_NORMAL {
+	if attr.Policy != unix.SCHED_NORMAL { // for example, a real-time thread
 		return false, nil
 	}
 

@@ -42,20 +42,23 @@ func MemoryOf(pid int) (Memory, error) {
 // parseSmaps adds up the mappings in an smaps file. Each begins with a line "address permissions …", followed by lines "Name: n kB".
 func parseSmaps(smaps string) (Memory, error) {
 	m := Memory{}
-	// These maps say to which total each line is added, in a private mapping and in a shared mapping.
-	private := map[string]*int64{
+	// These two maps say to which field of m a line is added. The first is for the lines of a private mapping, and the second for those of a
+	// shared mapping. totals is the map for the mapping that is being read.
+	privateMapping := map[string]*int64{
 		"Private_Clean:": &m.PrivateBytes, "Private_Dirty:": &m.PrivateBytes, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common,
 	}
-	zone := map[string]*int64{"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones}
-	totals := private
+	sharedMapping := map[string]*int64{
+		"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones,
+	}
+	totals := privateMapping
 	for line := range strings.Lines(smaps) {
 		fields := strings.Fields(line)
 		switch {
 		case len(fields) < 2: // a line without a value
 		case !strings.HasSuffix(fields[0], ":"): // the first line of a mapping
-			totals = private
+			totals = privateMapping
 			if strings.HasSuffix(fields[1], "s") { // permissions such as "rw-s"
-				totals = zone
+				totals = sharedMapping
 			}
 		case totals[fields[0]] != nil:
 			kib, err := strconv.ParseInt(fields[1], 10, 64)
@@ -103,7 +106,8 @@ func ProcessCPU(pid int) (time.Duration, error) {
 	return time.Duration(spent.Nano()), nil
 }
 
-// WakeUps returns how often the current threads of a process have slept (voluntary_ctxt_switches in proc_pid_status(5)).
+// WakeUps returns how often the current threads of a process have woken up. It counts how often they went to sleep, which is
+// voluntary_ctxt_switches in proc_pid_status(5).
 func WakeUps(pid int) (int64, error) {
 	threads, err := procfs.AllThreads(pid)
 	if err != nil {

@@ -15,9 +15,11 @@ import (
 )
 
 const (
+	// These are the names of the two kinds of load.
 	idleStreams    = "idle gRPC streams"
 	stalledUploads = "stalled uploads"
 
+	// requestsPerConnection is the number of requests that share one HTTP/2 or HTTP/3 connection.
 	requestsPerConnection = 50
 )
 
@@ -53,7 +55,7 @@ func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.R
 		request.ContentLength = 1 << 30 // 1 GiB
 		return request
 	}
-	// Five zero bytes are an empty gRPC message. The pipe then blocks until ctx ends.
+	// The body is five zero bytes, which are an empty gRPC message, followed by a pipe that blocks until ctx ends.
 	silence, writer := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = writer.Close() })
 	body := io.MultiReader(strings.NewReader("\x00\x00\x00\x00\x00"), silence)
@@ -73,6 +75,7 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 
 	file := &zeros{} // an endless file for all uploads, which counts the bytes that are read from it
 	var refused atomic.Int64
+	// Send the requests in batches, each over a new connection to the proxy.
 	for sent := 0; sent < l.requests; {
 		transport := newTransport(t, l.protocol, "127.0.0.1")
 		for range min(requestsPerConnection, l.requests-sent) {
@@ -89,7 +92,7 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 		// the result then shows fewer open requests.
 		_ = product.Poll(2*time.Second, func() error {
 			if backend.openRequests.Load()+refused.Load() < int64(sent) {
-				return io.ErrNoProgress
+				return io.ErrNoProgress // any error makes Poll try again
 			}
 			return nil
 		})

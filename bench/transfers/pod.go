@@ -28,7 +28,8 @@ func startPod(t testing.TB) *pod {
 			_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, ethernetMSS)
 		})
 	}}
-	config.SetMultipathTCP(false) // The option is meant for plain TCP, but Go's listeners use Multipath TCP by default.
+	// The option above is meant for plain TCP, but Go's listeners use Multipath TCP by default.
+	config.SetMultipathTCP(false)
 	listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	p := &pod{address: listener.Addr().String()}

@@ -30,9 +30,10 @@ func startHeadgate(t testing.TB, backend *pod) *proxy {
 	gateway := product.NewGateway(t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"], http3: %t}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Features.HTTP3))
 	// RouteGateway is a Gateway for *.route.test that uses the Secret edge/tls. Issue with a nil issuer makes a self-signed certificate.
-	// Each Route leads from NAMESPACE.route.test to the Service "web" of its namespace, and both Services lead to the backend.
+	// TLSSecret pastes its first argument after "name: " in the Secret's metadata, so that argument can set the namespace too.
 	gateway.Write("site.yaml", product.RouteGateway(),
 		product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
+		// Each Route leads from NAMESPACE.route.test to the Service "web" of its namespace, and both Services lead to the backend.
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
 	gateway.Start()
@@ -52,7 +53,8 @@ func startHAProxy(t testing.TB, backend *pod) *proxy {
 	dir := product.PublicDir(t)
 	pem := filepath.Join(dir, "edge.pem")
 	config := filepath.Join(dir, "haproxy.cfg")
-	certificate := product.Issue(t, nil, "edge", "*.route.test")
+	certificate := product.Issue(t, nil, "edge", "*.route.test") // self-signed
+	// Replace writes a file. HAProxy expects the certificate and its key in the same file.
 	product.Replace(t, pem, string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
 	product.Replace(t, config, fmt.Sprintf(`global
     nbthread 1

@@ -40,7 +40,7 @@ type options struct {
 	ingresses, writes     int
 }
 
-// series is one kind of write, with its durations.
+// series is one kind of write, such as the creation of an Ingress, with the durations that were measured for it.
 type series struct {
 	name                        string
 	wantRejected                bool // the webhook must reject the write

@@ -26,6 +26,7 @@ func Component(h *component.Host) component.Component {
 		return c
 	}
 	files := &fileComparer{fetchLoadedFiles: h.Proxy.LoadedFiles}
+	// h.LoopStatus().Proxy is the latest state that the proxy has reported to the daemon's control loop.
 	w := &watcher{
 		compare:                 func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.LoopStatus().Proxy) },
 		enabled:                 func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },

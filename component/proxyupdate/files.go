@@ -33,14 +33,15 @@ type comparison struct {
 type fileComparer struct {
 	fetchLoadedFiles func(context.Context) (luapush.LoadedFiles, error)
 	paths            []string // the files that nginx has loaded, as last reported
-	workersID        string   // identifies the workers that have reported paths; a reload can add a module
+	workersID        string   // identifies the nginx workers that reported paths; new workers may load other files
 	last             comparison
 }
 
+// compare returns the files of the running proxy that have been updated on disk.
 func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (comparison, error) {
 	// The stamp is taken before the request, so that the next call notices a file that changes in between.
 	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
-	// Generation changes with nginx.conf, and Boot with a new start of nginx.
+	// proxy.Generation changes with nginx.conf, and proxy.Boot changes when nginx is started again.
 	workersID := proxy.Generation + "/" + proxy.Boot
 	comparedBefore := c.paths != nil
 	unchanged := workersID == c.workersID && found.diskStamp == c.last.diskStamp

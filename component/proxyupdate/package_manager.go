@@ -17,8 +17,8 @@ func packageManagerLocks() []string {
 func anyLocked(paths []string) bool {
 	locks, err := os.ReadFile("/proc/locks")
 	if err != nil {
-		// It is safe to assume that nothing is being installed: a new nginx is tested before it replaces the running one, and a
-		// half-installed nginx fails that test.
+		// It is safe to assume that nothing is being installed. A new nginx is tested before it replaces the running one, and a half-installed
+		// nginx fails that test.
 		return false
 	}
 	for _, path := range paths {
@@ -26,9 +26,9 @@ func anyLocked(paths []string) bool {
 		if unix.Stat(path, &info) != nil {
 			continue
 		}
-		// A line looks like this: "1: POSIX  ADVISORY  WRITE 4711 fe:01:131 0 EOF". The locked file is "fe:01:131": the major and
-		// minor number of its device in hex, and its inode. On btrfs and overlayfs, which have the major number 0, stat(2) reports
-		// another device than /proc/locks. So only the inode is compared there.
+		// A line of /proc/locks looks like this: "1: POSIX  ADVISORY  WRITE 4711 fe:01:131 0 EOF". The locked file is "fe:01:131": the major and
+		// minor number of its device in hex, and its inode. So id is normally " fe:01:131 ". On btrfs and overlayfs, which have the major number
+		// 0, stat(2) reports another device than /proc/locks does. There, id is only ":131 ".
 		id := fmt.Sprintf(":%d ", info.Ino)
 		if major := unix.Major(info.Dev); major != 0 {
 			id = fmt.Sprintf(" %02x:%02x%s", major, unix.Minor(info.Dev), id)

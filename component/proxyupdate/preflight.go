@@ -22,10 +22,11 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// Trial starts a real worker of an nginx, and sends it one HTTP and one HTTPS request. That finds faults which nginx -t misses because it
-// runs no Lua, such as a lua-resty-core that does not fit the Lua module.
+// Trial starts a temporary nginx with one worker, and sends it one HTTP and one HTTPS request. That finds faults which `nginx -t` misses
+// because it runs no Lua, such as a lua-resty-core that does not fit the Lua module.
 //
-// The worker has the default settings and no objects, so it runs no plugin. It listens only on unix sockets in a temporary folder.
+// The worker has the default settings and no Kubernetes objects, so it runs no plugin. It listens only on Unix sockets in a temporary
+// folder.
 type Trial struct {
 	Installation nginxproc.Installation
 	// User is the setting proxy.user.
@@ -52,7 +53,8 @@ func missingFeaturesOf(state luapush.State) MissingFeatures {
 	return lacking
 }
 
-// Run returns an error if the worker cannot serve. It leaves no process and no file behind.
+// Run runs the trial, and returns the features that this nginx lacks. It returns an error if the worker cannot serve. It leaves no process
+// and no file behind.
 func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 	dir, err := assemble.TemporaryFolder("headgate-trial-")
 	if err != nil {
@@ -86,7 +88,7 @@ func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 	return missingFeaturesOf(state), err
 }
 
-// prepare writes all that nginx needs into dir, and returns the path of nginx.conf.
+// prepare writes all that nginx needs into dir. It returns the layout, which has the paths of nginx's sockets, and the path of nginx.conf.
 func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, err error) {
 	c := config.Default()
 	c.StateDir = filepath.Join(dir, "state")
@@ -107,7 +109,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	paths := assemble.PathsOf(c)
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = "stderr"
-	machine, err := assemble.Prepare(c, paths, t.Installation, time.Now())
+	machine, err := assemble.Prepare(c, paths, t.Installation, time.Now()) // writes the Lua code and the default certificate
 	if err != nil {
 		return layout, "", err
 	}
@@ -121,10 +123,11 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	return layout, paths.Conf, os.WriteFile(paths.Conf, conf.Text, 0o640)
 }
 
-// sendRequests uses the sockets of `headgate explain`, which run the same handshake and router as a listener.
+// sendRequests sends one HTTP and one HTTPS request. It uses the Unix sockets of `headgate explain`, on which nginx runs the same TLS
+// handshake and router as on a real listener.
 func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 	explainer := luapush.Explainer{HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS)}
-	address := netip.MustParseAddrPort("127.0.0.1:1") // it appears only in the header of the PROXY protocol
+	address := netip.MustParseAddrPort("127.0.0.1:1") // a made-up address for both ends, which only appears in the PROXY protocol header
 	for _, scheme := range []model.Scheme{model.HTTP, model.HTTPS} {
 		response, err := explainer.Explain(ctx, luapush.Probe{
 			TLS: scheme == model.HTTPS, ServerName: "trial.invalid", Client: address, Listener: address,
@@ -146,7 +149,8 @@ func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 var errorLine = regexp.MustCompile(`\[(?:emerg|alert|crit|error)\] (?:\d+#\d+: )?(?:\*\d+ )?(.{1,600})`)
 
 // restyCoreAdvice matches the links, advice and file name that the Lua module prints before the reason why lua-resty-core does not load.
-// They are so long that `headgate status` would cut off the reason, such as "ngx_http_lua_module 0.10.30 required".
+// firstError removes them. They are so long that `headgate status` would cut off the reason, such as "ngx_http_lua_module 0.10.30
+// required".
 var restyCoreAdvice = regexp.MustCompile(
 	` \(https://\S+\); ensure you are using an OpenResty release from \S+ \(reason: (?:\S+/base\.lua:\d+: )?`,
 )

@@ -40,7 +40,8 @@ func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	if _, err := nginxproc.Detect(ctx, assemble.NginxSearch(h.Config)); err != nil {
 		return err
 	}
-	// systemd merges two reloads that overlap, so the daemon's own reloads have to wait.
+	// The request reaches the unit as a reload, and systemd merges two reloads that overlap. So hold back the daemon's ordinary reloads of
+	// nginx until the unit has finished.
 	err := h.ProxyProcess().WithoutReloads(func() error { return askUnit(ctx, h.Paths) })
 	// The unit writes the real cause of a failure into the failure file.
 	if recorded := failures.read(); err != nil && recorded.Error != "" {
@@ -56,7 +57,7 @@ func askUnit(ctx context.Context, paths assemble.Paths) error {
 		return err
 	}
 	err := nginxproc.ReloadUnit(ctx, assemble.ProxyUnit)
-	// If the request file still exists, the unit has not acted on it.
+	// The unit removes the request file when it acts on it. If TakeRequest still finds the file, the unit has ignored it.
 	if ignored := TakeRequest(paths); ignored && err == nil {
 		return fmt.Errorf("%s was reloaded, but has not upgraded nginx: run headgate proxy upgrade", assemble.ProxyUnit)
 	}
@@ -78,6 +79,7 @@ type upgradeResponse struct {
 	Rejected bool   `json:"rejected,omitempty"`
 }
 
+// upgradeHandler runs an Upgrade in the daemon on behalf of RunInDaemon. It responds with 200 even after a failure, which the body reports.
 func upgradeHandler(h *component.Host) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		upgrade := managedUpgrade(h)

@@ -12,7 +12,7 @@ import (
 // RestartWarning accompanies every report of a failed update.
 const RestartWarning = "a restart of the proxy or a reboot would start the new nginx, so fix or downgrade the packages first"
 
-// reason says why nginx still runs old code after its packages were updated. It is the label of the metric.
+// reason says why nginx still runs old code after its packages were updated. It is a label of the metric headgate_nginx_update_pending.
 type reason string
 
 const (
@@ -30,7 +30,8 @@ type pendingUpdate struct {
 	detail string // the reason in words, or the cause of the failure
 }
 
-// status presents the pending update as a condition and as a metric. It holds nil while the proxy is up to date.
+// status presents the pending update as a health condition for `headgate status`, and as a metric. It holds nil while the proxy is up to
+// date.
 type status struct{ atomic.Pointer[pendingUpdate] }
 
 func (s *status) conditions() health.List {

@@ -22,8 +22,9 @@ const (
 	settleTime = 10 * time.Second
 	// maxSilence is how long a host that does not respond can delay the switch.
 	maxSilence = 2 * time.Minute
+	// askTimeout limits the wait for a response, such as that of another host.
 	askTimeout = 5 * time.Second
-	// maxJitter separates hosts whose timers fire together, and which would otherwise give way to each other again and again.
+	// maxJitter limits a random pause before a claim. Without it, two hosts could claim the turn together and withdraw again and again.
 	maxJitter = time.Second
 )
 
@@ -48,23 +49,24 @@ func (t *turns) handler() http.Handler {
 	})
 }
 
-// take returns "" if this host may switch now, and the caller must then call release. Otherwise it returns what the host waits for.
+// take tries to get the turn. If it returns "", this host may switch to the updated nginx, and the caller must call release afterwards.
+// Otherwise it returns a message that says what this host waits for.
 func (t *turns) take(ctx context.Context) (obstacle string) {
 	listCtx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	members, err := t.channel.Members(listCtx)
+	members, listErr := t.channel.Members(listCtx) // the other hosts that are alive
 	if len(members) > 0 {
 		select {
 		case <-ctx.Done():
 		case <-time.After(rand.N(maxJitter)):
 		}
 	}
-	// The first round is made without a claim, because it is slow if a host is silent, and a claim would block the others meanwhile.
+	// Ask once before claiming the turn. Asking is slow if a host is silent, and a claim would block the other hosts for all that time.
 	first := t.poll(ctx, members)
-	if err != nil {
-		first.silenceMessage = err.Error()
+	if listErr != nil { // a failure to list the hosts counts like a silent host
+		first.silenceMessage = listErr.Error()
 	}
-	// Track since when some host has been silent. It delays the switch only for maxSilence.
+	// Record when the silence began. Once it has lasted for maxSilence, this host goes ahead without the silent hosts.
 	if first.silenceMessage == "" {
 		t.resetSilenceTimer()
 	} else if t.silentSince.IsZero() {
@@ -93,7 +95,7 @@ func (t *turns) release() {
 	t.claimedUntil.Store(&turnEnd)
 }
 
-// resetSilenceTimer resets the timer for maxSilence.
+// resetSilenceTimer forgets that a host was silent, so that the next silence can again delay the switch for the whole maxSilence.
 func (t *turns) resetSilenceTimer() { t.silentSince = time.Time{} }
 
 // pollResult is the result of asking other hosts for their claims.

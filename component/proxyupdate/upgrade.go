@@ -22,10 +22,11 @@ import (
 // Upgrade replaces the running nginx with the updated nginx on disk. It first runs a trial, which starts a temporary instance of the
 // new nginx and sends it requests. The calling process must be allowed to signal nginx.
 type Upgrade struct {
-	Config  config.Config
-	Proxy   *nginxproc.Proxy
+	Config config.Config
+	Proxy  *nginxproc.Proxy
+	// Control asks the running proxy for its state.
 	Control nginxproc.Observer
-	// Force switches even if the trial fails. The old nginx still stays if the new one does not start.
+	// Force switches to the new nginx even if the trial fails. If the new nginx does not start, the old one keeps running.
 	Force bool
 }
 
@@ -52,7 +53,9 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	}
 	stateCtx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	runningState, _ := u.Control.State(stateCtx) // if the running proxy does not respond, assume that it has all features
+	// The state says which features the running proxy lacks. If the proxy does not respond, the state is empty, and no feature counts as
+	// missing.
+	runningState, _ := u.Control.State(stateCtx)
 
 	var result Result
 	err = u.tryNewProxy(ctx, paths, runningState)
@@ -65,7 +68,7 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	}
 	if err != nil {
 		err = newRejectedError(err, result.IgnoredTrialError)
-		if ctx.Err() == nil {
+		if ctx.Err() == nil { // a canceled upgrade is not recorded as a failure
 			writeErr := failureFileOf(paths).write(failure{MasterPID: runningState.MasterPID, Error: err.Error()})
 			err = errors.Join(err, writeErr)
 		}
@@ -102,7 +105,8 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 		return err
 	}
 	// The upgrade keeps the running nginx.conf. If that file was written for an nginx without the "http2" directive, it serves cleartext
-	// HTTP/2 (h2c) through a Lua workaround, which does not work on an nginx that has the directive.
+	// HTTP/2 (h2c) through a Lua workaround. The workaround does not work on an nginx that has the directive, so count h2c as missing.
+	// lostFeatures ignores this entry if nginx.conf does not use the workaround.
 	if newNginx.Features.HTTP2Directive {
 		missingInNew["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}
@@ -119,12 +123,13 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 // lostFeatures describes the features that only the new proxy lacks, and that the running nginx.conf uses.
 // Both maps go from the name of a missing feature, such as "cache", to an explanation.
 func lostFeatures(missingInOld, missingInNew MissingFeatures, conf []byte) []string {
-	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
+	// nginx.conf contains a feature's marker only while it uses that feature. A feature without a marker, such as overload protection, is
+	// always in use.
 	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}
 	var lost []string
 	for _, feature := range slices.Sorted(maps.Keys(missingInNew)) {
-		marker, optional := markers[feature]
-		inUse := !optional || bytes.Contains(conf, []byte(marker))
+		marker, hasMarker := markers[feature]
+		inUse := !hasMarker || bytes.Contains(conf, []byte(marker))
 		workedBefore := missingInOld[feature] == ""
 		if workedBefore && inUse {
 			lost = append(lost, feature+" ("+missingInNew[feature]+")")

@@ -19,14 +19,17 @@ const (
 // For example, after `apt upgrade` has replaced the nginx binary, the watcher waits until the files stop changing and it is this host's
 // turn. It then starts the new nginx.
 type watcher struct {
-	compare                 func(context.Context) (comparison, error) // finds the files that differ from what nginx has loaded
+	// compare finds the files that differ from what nginx has loaded.
+	compare func(context.Context) (comparison, error)
+	// enabled returns the setting proxy.autoUpgrade.
 	enabled                 func() bool
-	isPackageManagerRunning func() bool // reports whether a package manager is running
-	upgrade                 func(context.Context) error
-	turns                   *turns      // lets only one gateway host switch at a time
-	failures                failureFile // the file in which an upgrade, which usually runs in another process, records its failure
-	log                     *slog.Logger
-	status                  status // publishes the pending update as a condition and a metric; holds nil while nginx is up to date
+	isPackageManagerRunning func() bool
+	// upgrade replaces the running nginx with the one on disk.
+	upgrade  func(context.Context) error
+	turns    *turns      // lets only one edge host switch at a time
+	failures failureFile // the file in which an upgrade, which usually runs in another process, records its failure
+	log      *slog.Logger
+	status   status // publishes the pending update as a condition and a metric; holds nil while nginx is up to date
 
 	diskStamp   string // a fingerprint of nginx's files at the last check
 	retryPause  time.Duration
@@ -45,7 +48,7 @@ func (w *watcher) check(ctx context.Context) {
 	}
 	stillChanging := diff.diskStamp != w.diskStamp
 	w.diskStamp = diff.diskStamp
-	if len(diff.replaced) == 0 { // the proxy is up to date
+	if len(diff.replaced) == 0 { // the proxy is up to date, so forget everything about earlier attempts
 		w.status.Store(nil)
 		w.lastFailure = failure{}
 		w.failures.clear()
@@ -68,7 +71,7 @@ func (w *watcher) check(ctx context.Context) {
 
 // attemptUpgrade upgrades nginx if it is this host's turn, and sets the earliest time for another try.
 func (w *watcher) attemptUpgrade(ctx context.Context, diff comparison) {
-	if obstacle := w.turns.take(ctx); obstacle != "" {
+	if obstacle := w.turns.take(ctx); obstacle != "" { // obstacle says what this host has to wait for
 		w.report(diff, reasonWaitingForTurn, obstacle)
 		return
 	}
@@ -88,7 +91,8 @@ func (w *watcher) attemptUpgrade(ctx context.Context, diff comparison) {
 	}
 }
 
-// report publishes why the update is not in effect. A failure takes precedence, so that its alert keeps firing during the retries.
+// report publishes why the update is not in effect. If an earlier attempt has failed, that failure replaces the given reason, so that an
+// alert on the failure keeps firing during the retries.
 func (w *watcher) report(diff comparison, why reason, detail string) {
 	// A recorded failure counts only while the nginx master that it refers to is still running.
 	for _, f := range []failure{w.lastFailure, w.failures.read()} {

@@ -30,7 +30,8 @@ type Summary struct {
 	Requests uint64 `json:"requests"`
 }
 
-// Share returns the fraction of the route's requests in the last half minute that failed for this reason, from 0 to 1.
+// Share returns the fraction of the route's requests in the last half minute that failed for this reason, from 0 to 1. The divisor avoids a
+// division by zero, and a result above 1.
 func (s Summary) Share() float64 { return float64(s.Failed) / float64(max(1, s.Requests, s.Failed)) }
 
 // Backend returns the route's Service as "namespace/name".

@@ -22,8 +22,8 @@ type Config struct {
 	// WaitsForStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears
 	// in the status. Otherwise an address is served immediately.
 	WaitsForStatus bool `json:"ByStatus"`
-	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It is for hosts that cannot agree
-	// through a status.
+	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It lets hosts that share no Kubernetes
+	// status choose the same address independently.
 	ByHash bool `json:"ByHash"`
 	// MaxObjectsPerNamespace limits how many objects in a namespace get addresses. 0 means no limit.
 	MaxObjectsPerNamespace int `json:"PerNamespace"`
@@ -35,8 +35,8 @@ func (c Config) ServesAtOnce(object *claim.Claim) bool {
 	return !c.WaitsForStatus || object.Meta.Applied()
 }
 
-// APIServer is the owner name in Input.Reserved for the address in the kubeconfig. A Service that was added with `headgate apply` may
-// still request that address, because it may be the load balancer for the API servers.
+// APIServer is the owner name under which Input.Reserved lists the address of the Kubernetes API server. Despite that reservation, a
+// Service that was added with `headgate apply` may request the address, because it may be the load balancer for the API servers.
 const APIServer = "the API server"
 
 // Input holds everything that Allocate needs.
@@ -44,7 +44,7 @@ type Input struct {
 	Config
 	// Claims holds the parsed objects that need addresses, oldest first. Their field Addresses must be set.
 	Claims []*claim.Claim
-	// Previous holds the result of the previous allocation.
+	// Previous holds the result of the previous allocation. A Lease is this package's record of one object's addresses.
 	Previous   []Lease
 	Namespaces []*snapshot.Namespace
 	// Reserved maps addresses that must not be assigned to their owners, such as "node a".
@@ -87,18 +87,19 @@ type addressPort struct {
 	transport model.Transport
 }
 
-// allocator holds the state of one call of Allocate. Objects with the same sharing key may share an address if their ports differ.
+// allocator holds the state of one call of Allocate. A "holder" is an object that uses an address. Several objects may hold one address if
+// they have the same sharing key (the annotation headgate.io/allow-shared-ip) and different ports.
 type allocator struct {
 	Input
 	holdersByAddress      map[netip.Addr][]*request // the objects that use each address
 	addressesBySharingKey map[string][]netip.Addr   // addresses by sharing key, in the order of their allocation
-	holderByPort          map[addressPort]*request  // the user of each port on an address that can be shared
+	holderByPort          map[addressPort]*request  // the holder of each port on an address that can be shared
 	foreignOwners         map[netip.Addr]string     // the objects whose addresses another controller has assigned
 	namespaceLabels       map[string]map[string]string
 	holdersByNamespace    map[string]map[*request]struct{}
 	problems              []problem.Problem
 
-	// These two maps index Input.History. A higher number means that the address was released more recently.
+	// These two maps index Input.History. In releaseOrder, a higher number means that the address was released more recently.
 	releasedAddressesByOwner map[claim.Key][]netip.Addr
 	releaseOrder             map[netip.Addr]uint32
 }
@@ -133,10 +134,11 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	for i, c := range in.Claims {
 		requests[i] = &request{Claim: c, previousLease: previous[c.Key()]}
 	}
-	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
+	// Each pass handles all objects before the next pass begins. So a younger object that already uses an address keeps it, even if an older
+	// object requests that address.
 	//
-	// All passes after the first ask a.choose for the best addresses of an object, one per IP family. They differ only in which objects
-	// they ask for, and which answers they accept. a.grant reserves an accepted answer, and marks the request as done.
+	// All passes after the first call a.choose, which proposes the best addresses for an object, one per IP family. These passes differ only
+	// in which objects they handle, and which proposals they accept. a.grant reserves the addresses, and marks the request as done.
 	passes := []func(*request){
 		a.keepCurrent,    // the address that the object already uses
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
@@ -171,11 +173,11 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 func (a *allocator) keepCurrent(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
-	// An object that does not depend on its status keeps the addresses of the previous allocation.
+	// An object that is served without waiting for its status may have no address there. Use the previous allocation instead.
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
 		current = IPsOf(r.previousLease.Served)
 	}
-	// A hostname in the status comes from another controller, such as a cloud's load balancer.
+	// A hostname in the status comes from another controller, such as a cloud's load balancer. So does an address that is not ours.
 	r.hasForeignStatus = status.HasHostname
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
@@ -186,6 +188,7 @@ func (a *allocator) keepCurrent(r *request) {
 		a.leaveToOtherController(r, current)
 		return
 	}
+	// The object keeps its addresses in any case. A conflict or a missing pool only causes a warning.
 	for _, held := range r.current {
 		if err := a.checkSharable(r, held.Address); err != nil {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressConflict,
@@ -201,7 +204,7 @@ func (a *allocator) keepCurrent(r *request) {
 	r.done = r.Addresses.HasInvalidRequest // If the object's address settings are invalid, change nothing.
 }
 
-// leaveToOtherController ends a request without an assignment, keeps its addresses from other objects, and warns the object's owner.
+// leaveToOtherController ends a request without an assignment, and adds a warning. No other object may get the given addresses.
 func (a *allocator) leaveToOtherController(r *request, addresses []netip.Addr) {
 	for _, address := range addresses {
 		a.foreignOwners[address] = r.Key().String()

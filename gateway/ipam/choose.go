@@ -20,9 +20,10 @@ import (
 // Objects with the same sharing key (the annotation headgate.io/allow-shared-ip) may share an address if their ports differ.
 // For example, one Service can serve 53/TCP and another 53/UDP on 192.0.2.20.
 
-// choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
+// choose selects one IP address per IP family for a Service or Gateway, without reserving them. An error tells the user what to change.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
-	isFirstAddress := len(req.current) == 0 // Otherwise the object already counts against the namespace's limit.
+	// An object that already has an address is counted against its namespace's limit, so the limit only stops new objects.
+	isFirstAddress := len(req.current) == 0
 	namespaceIsFull := a.MaxObjectsPerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.MaxObjectsPerNamespace
 	if isFirstAddress && namespaceIsFull {
 		return nil,
@@ -45,7 +46,8 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 			chosen = append(chosen, candidate)
 			continue
 		}
-		// With AnyFamily, an address of one family is enough, unless the object asks for a specific address of this family.
+		// This family has no address to give. That is acceptable if the object is content with any one family (AnyFamily), and has not requested
+		// a specific address of this family.
 		if familyIsOptional := spec.AnyFamily && !wanted.IsValid(); !familyIsOptional {
 			return nil, err
 		}
@@ -105,6 +107,7 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
+	// Collect the candidates for preferences 3 to 5, and take the first one that the object may have.
 	preferred := slices.Concat(IPsOf(req.previousLease.Assigned), a.addressesBySharingKey[req.Addresses.SharingKey])
 	for _, released := range a.releasedAddressesByOwner[req.Key()] {
 		if a.isFree(released) {
@@ -136,8 +139,9 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var searchStart uint64
-	// The edge hosts normally agree on an address through the object's status in Kubernetes. They cannot if ByHash is set, or if the
+	// The edge hosts normally agree on an address through the object's status in Kubernetes. That is not possible if ByHash is set, or if the
 	// object comes from `headgate apply` (Applied). The search then starts at a hash of the name, so that all hosts make the same choice.
+	// Objects with a sharing key hash that key instead, so that they arrive at the same address.
 	if a.ByHash || req.Meta.Applied() {
 		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
 		searchStart = uint64(crc32.ChecksumIEEE([]byte(name)))
@@ -153,8 +157,9 @@ func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Po
 		family, strings.Join(names, ", "))
 }
 
-// longestUnused returns the first free address that has never been used, or else the address that was released longest ago.
-// DNS records and firewall rules may still point at a released address. It returns the zero value if no address is free.
+// longestUnused returns the first free address that has never been used. If there is none, it returns the free address that was released
+// longest ago, because DNS records and firewall rules may still point at a recently released one. It returns the zero value if no address
+// is free.
 func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.Addr) {
 	for address := range addresses {
 		if !a.isFree(address) {
@@ -172,7 +177,7 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 	return oldest
 }
 
-// isFree reports whether an address can be assigned automatically.
+// isFree reports whether an address can be assigned automatically. The VIPs of headgate.yaml go only to objects that request them.
 func (a *allocator) isFree(address netip.Addr) bool {
 	return len(a.holdersByAddress[address]) == 0 && a.externalOwner(address) == "" && !slices.Contains(a.VIPs, address)
 }
@@ -239,7 +244,8 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	owner := a.externalOwner(address)
 	// A Service from `headgate apply` may take the API server's address, because it may be the load balancer for the API servers.
 	balancesAPIServers := owner == APIServer && req.Meta.Applied()
-	isHeldByOurObject := len(a.holdersByAddress[address]) > 0 // Then the rules for sharing decide instead.
+	// If one of headgate's objects already holds the address, the rules for sharing below decide, even if it also has an external owner.
+	isHeldByOurObject := len(a.holdersByAddress[address]) > 0
 	if owner != "" && !isHeldByOurObject && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}

@@ -14,7 +14,8 @@ import (
 const (
 	// maxFreed limits the number of records in a History. The oldest records are dropped first.
 	maxFreed = MaxAddresses
-	// maxFreedBytes limits the text form of a History. The hosts share it through a Kubernetes Lease, which is written every few seconds.
+	// maxFreedBytes limits the text form of a History. The hosts share that text in an annotation of their leader-election Lease, which is
+	// written every few seconds.
 	maxFreedBytes = 32 << 10
 )
 
@@ -54,15 +55,18 @@ func (h History) Merge(other History) History {
 	return merged[:min(len(merged), maxFreed)]
 }
 
-// Record returns the history extended by the addresses that were just released: they were served in the previous allocation, but are
-// no longer in their owner's status. Here, a Lease is the set of addresses allocated to one object, not a Kubernetes Lease. claims
-// holds the objects that currently exist.
+// Record returns the history extended by the addresses that were just released. An address counts as released if the previous allocation
+// served it, but it is not in its owner's status any more, for example because the owner was deleted.
+//
+// previous is that allocation: a Lease here is the set of addresses of one object, not a Kubernetes Lease. claims holds the objects that
+// currently exist.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
 	hasNoStatus := map[claim.Key]bool{}
 	for _, c := range claims {
 		inStatus[c.Key()] = c.Addresses.Status.Addresses
-		hasNoStatus[c.Key()] = c.Meta.Applied() // Objects from `headgate apply` are not in the cluster.
+		// An object from `headgate apply` is not in the cluster and never has a status. It releases nothing as long as it exists.
+		hasNoStatus[c.Key()] = c.Meta.Applied()
 	}
 	serial := uint32(1)
 	if len(h) > 0 {

@@ -14,7 +14,8 @@ import (
 // MetalLB holds the address pools and BGP settings that result from MetalLB's custom resources, which headgate can read directly.
 type MetalLB struct {
 	// Pools also includes the pools from headgate.yaml.
-	Pools   []Pool
+	Pools []Pool
+	// Peering holds the BGP peers and advertisements.
 	Peering bgpconfig.Plan
 	// Secrets lists the password Secrets that BGP peers reference, including missing Secrets.
 	Secrets  []snapshot.Key
@@ -80,15 +81,18 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
 		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
 	}
-	var advertised []string // label selectors for the Services that are announced; "" matches all
+	// advertised holds the label selectors for the Services that are announced, where "" matches all Services. It starts with the selectors of
+	// the L2Advertisements.
+	var advertised []string
 	for _, a := range m.objects.L2Advertisements {
 		if selectsPool(&a.Meta, a.PoolSelection, ipPool) {
 			advertised = append(advertised, selectorsOrMatchAll(a.ServiceSelectors)...)
 		}
 	}
-	bgpAdvertisements, combinedSelectors := m.convertBGPAdvertisements(ipPool, &pool, advertised)
+	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, advertised)
+	// A BGPAdvertisement is only accepted if its selectors include those of the L2Advertisements, so they can replace the list.
 	if len(bgpAdvertisements) > 0 {
-		advertised = combinedSelectors // This list also covers the Services of the L2Advertisements.
+		advertised = bgpSelectors
 	}
 	if len(advertised) == 0 {
 		remedy := "add one"
@@ -101,8 +105,8 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 		}
 		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)
 	}
-	// Do not expose a Service that MetalLB would not announce. It must match both a selector of the pool and a selector of an
-	// advertisement. In a label selector, a comma means AND.
+	// Do not expose a Service that MetalLB would not announce. A Service must match both a selector of the pool and a selector of an
+	// advertisement, so combine each pair with a comma, which means AND. For example, "tier=web" and "lan=yes" give "tier=web,lan=yes".
 	announcesAllServices := slices.Contains(advertised, "")
 	if !announcesAllServices {
 		pool.Selectors = nil

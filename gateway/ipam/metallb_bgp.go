@@ -19,20 +19,22 @@ import (
 // This file lets headgate use the BGP configuration of an existing MetalLB installation. It reads MetalLB's objects from m.objects.
 // Label selectors are kept as text, such as "app=web", and the empty selector "" matches everything.
 
-// convertBGPAdvertisements converts the MetalLB BGPAdvertisements that select a pool, and returns their Service label selectors too.
-// An invalid advertisement is skipped entirely. Applying only a part could be unsafe: without its community, a route might leak.
+// convertBGPAdvertisements converts the MetalLB BGPAdvertisements that select a pool. It also returns the label selectors for the Services
+// that they announce. An invalid advertisement is skipped entirely, because applying only a part could be unsafe. For example, a route
+// without its BGP community might spread to networks that should not see it.
 //
-// ipPool is MetalLB's object, and pool is headgate's version of it.
-// arpSelectors holds the Service selectors of the pool's L2Advertisements. If there are any, BGP is used in addition to ARP.
+// ipPool is MetalLB's object, and pool is headgate's version of it. arpSelectors holds the Service selectors of the pool's
+// L2Advertisements. If there are any, the pool is announced by both ARP and BGP.
 func (m *MetalLB) convertBGPAdvertisements(
 	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
 ) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
-	// OnlyDraft means that the object has never had a valid version.
+	// Keep the advertisements that select the pool. Drop those for which OnlyDraft is true: they have never had a valid version.
 	poolAdvertisements := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
-	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors.
-	// The first valid advertisement decides which. Those without selectors match all Services, so they are tried first.
+	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors. The selectors of
+	// the first valid advertisement apply, and an advertisement with other selectors is rejected. Advertisements without selectors match all
+	// Services, so they are tried first.
 	var forAllServices, forSomeServices []*snapshot.BGPAdvertisement
 	for _, source := range poolAdvertisements {
 		if len(source.ServiceSelectors) == 0 {
@@ -46,6 +48,7 @@ func (m *MetalLB) convertBGPAdvertisements(
 		var ad bgpconfig.Advertisement
 		var err error
 		switch {
+		// BGP announces every Service of the pool, so its selectors must also include the Services that ARP announces.
 		case !coversSelectors(selectors, arpSelectors):
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
@@ -68,7 +71,8 @@ func (m *MetalLB) convertBGPAdvertisements(
 	return converted, serviceSelectors
 }
 
-// coversSelectors reports whether selectors is certain to match every Service that others matches.
+// coversSelectors reports whether every Service that matches one of others is certain to match one of selectors too. It only compares the
+// texts of the selectors.
 func coversSelectors(selectors, others []string) bool {
 	if matchesEverything := slices.Contains(selectors, ""); matchesEverything {
 		return true
@@ -186,9 +190,10 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		peer.ASN = peer.LocalASN
 	}
 	if !isUnnumbered {
-		// In its native mode, MetalLB reaches a distant router even if the BGPPeer does not set ebgpMultiHop. Such a peer must keep working.
-		// The BGPPeer does not say which mode it was written for, but the native mode has no BFD. So every eBGP peer without BFD gets
-		// multihop. That does no harm if the router is in fact directly connected.
+		// In its native BGP mode, MetalLB reaches a router that is several hops away even if the BGPPeer does not set ebgpMultiHop. Such a peer
+		// must keep working. A BGPPeer does not say which of MetalLB's modes it was written for. But the native mode has no BFD, so only a peer
+		// without BFD can depend on it. Every eBGP peer without BFD therefore gets multihop, which does no harm if the router is directly
+		// connected.
 		mayBeDistant := source.BFDProfile == "" && !peer.IsIBGP()
 		peer.Multihop = source.Multihop || mayBeDistant
 		if source.DisableMultiprotocol { // The session carries only routes in the IP family of the router's address.
@@ -210,7 +215,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	case !isUnnumbered && address.Is6() && address.IsLinkLocalUnicast():
 		return peer, fmt.Errorf("spec.peerAddress %s does not say which link it is on: write spec.interface instead",
 			problem.Quote(source.Address))
-	case !address.IsGlobalUnicast() && !address.IsLinkLocalUnicast(): // hosting providers put their routers into 169.254.0.0/16
+	case !address.IsGlobalUnicast() && !address.IsLinkLocalUnicast(): // link-local is allowed, as hosting providers use 169.254.0.0/16
 		return peer, fmt.Errorf("spec.peerAddress %s is not the address of a router: write one such as 192.0.2.1", problem.Quote(source.Address))
 	case peer.LocalASN == 0 || lacksPeerASN:
 		return peer, errors.New("an ASN is missing: write spec.myASN and spec.peerASN")

@@ -13,7 +13,8 @@ import (
 //
 // If the object's Namespace has not been loaded, its labels are unknown. A pool with namespace selectors is then assumed to match.
 func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
-	// checkPoolAccess tests a pool's namespace and label restrictions. Of the allocator, it needs only the namespace's labels.
+	// The allocator's method checkPoolAccess tests a pool's restrictions by namespace and labels. It reads only the field namespaceLabels, so
+	// an otherwise empty allocator is enough.
 	a := &allocator{namespaceLabels: map[string]map[string]string{}}
 	index, labelsKnown := slices.BinarySearchFunc(in.Namespaces, snapshot.Key{Name: object.Meta.Namespace}, (*snapshot.Namespace).Compare)
 	if labelsKnown {

@@ -31,7 +31,7 @@ type Pool struct {
 	Manual bool `json:"Manual"`
 	// AvoidBuggyIPs leaves out IPv4 addresses that end in .0 or .255.
 	AvoidBuggyIPs bool `json:"AvoidBuggyIPs"`
-	// Priority orders the pools: 1 is tried first, and 0 last.
+	// Priority orders the pools: 1 is tried first, then 2, and so on. 0 means no priority, and such pools are tried last.
 	Priority int `json:"Priority"`
 	// If Namespaces or NamespaceSelectors is set, the object's namespace must be listed or match a selector.
 	// If Selectors is set, the object's own labels must also match one of them.
@@ -64,6 +64,7 @@ func (p *Pool) Size() uint64 {
 
 // countBuggyIPs returns how many addresses of an IPv4 range end in .0 or .255.
 func (r Range) countBuggyIPs() uint64 {
+	// The bounds from and to are inclusive. Only the lower 64 bits of the addresses are needed, because they contain the IPv4 address.
 	countMultiplesOf256 := func(from, to uint64) uint64 { return to/256 - (from-1)/256 }
 	_, first := toUint128(r.First)
 	_, last := toUint128(r.Last)
@@ -106,7 +107,8 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 	}
 }
 
-// comparePools orders pools by priority. Among pools without a priority, restricted pools come first, as in MetalLB.
+// comparePools orders pools by priority. Pools without a priority come last. Among them, as in MetalLB, a pool that is restricted to some
+// namespaces or labels comes before an unrestricted pool.
 func comparePools(a, b Pool) int {
 	rank := func(p *Pool) int {
 		if p.Priority != 0 {

@@ -10,8 +10,8 @@ import (
 // of in crd.projectcalico.org/v1.
 const BlockAffinityV3 = "BlockAffinity.projectcalico.org"
 
-// BlockAffinity is a BlockAffinity of either API group: Calico has given a block of pod addresses to a node.
-// A node may hold several. Only confirmed affinities that are not being deleted are in a Snapshot.
+// BlockAffinity records that Calico has given a block of pod addresses to a node. The type serves both of Calico's API groups. A node may
+// hold several blocks. A Snapshot has only the affinities that are confirmed and are not being deleted.
 type BlockAffinity struct {
 	Meta
 	Node string       `json:"Node"`

@@ -11,6 +11,7 @@ import (
 func EachChange[T any](old, next []*T, key func(*T) Key, change func(key Key, old, next *T)) {
 	old, next = withoutEqualEnds(old, next)
 	old, next = SortedBy(old, key), SortedBy(next, key)
+	// Walk through both sorted lists together. A key that comes first in old was removed, and one that comes first in next was added.
 	for len(old) > 0 || len(next) > 0 {
 		switch order := compareHeads(old, next, key); {
 		case order < 0:

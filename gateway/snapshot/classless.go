@@ -15,14 +15,15 @@ const ClasslessAnnotation = "headgate.io/served-without-class"
 const (
 	// maxClasslessBytes limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
 	maxClasslessBytes = 200 << 10
-	// maxLeaseAge is how long after its last renewal the holder of the Lease still counts as running. Upgrading all hosts takes less time.
+	// maxLeaseAge is how long after its last renewal the holder of the Lease still counts as running. It is longer than an upgrade of all
+	// hosts takes.
 	maxLeaseAge = time.Hour
 )
 
 // Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
 type Classless struct {
-	// All is set while the Lease is held by an older release, which writes no annotation. Such a release serves all Ingresses without a
-	// class if its IngressClass is the default.
+	// All means that every Ingress without a class counts as served. It is set while the Lease is held by an older release of headgate, which
+	// writes no annotation. Such a release serves all these Ingresses if its IngressClass is the default.
 	All bool `json:"All"`
 	// Served lists the Ingresses without a class that some host serves, sorted.
 	Served []Key `json:"Served"`

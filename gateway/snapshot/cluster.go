@@ -14,11 +14,11 @@ const AllNamespaces = "*"
 type Cluster struct {
 	Name string `json:"Name"`
 	Home bool   `json:"Home"`
-	// Objects holds the cluster's Services, EndpointSlices, Nodes and pod blocks. It is nil for the home, and never nil otherwise.
+	// Objects holds the cluster's Services, EndpointSlices, Nodes and pod networks. It is nil for the home cluster, and never nil otherwise.
 	Objects *Snapshot `json:"Objects,omitempty"`
 	// Namespaces lists the namespaces in which the cluster may add endpoints. The home cluster serves all namespaces.
 	Namespaces []string `json:"Namespaces"`
-	// Share applies to every namespace that has no entry in NamespaceShares.
+	// Share is the cluster's share of the traffic in every namespace that has no entry in NamespaceShares.
 	Share           Share            `json:"Share"`
 	NamespaceShares map[string]Share `json:"NamespaceShares,omitempty"`
 }
@@ -74,7 +74,7 @@ func QualifiedNode(qualifier, node string) string {
 	return qualifier + "/" + node
 }
 
-// QualifierOfNode returns the qualifier in a result of QualifiedNode.
+// QualifierOfNode returns the qualifier of a name that QualifiedNode has returned, such as "green" for "green/worker-1".
 func QualifierOfNode(qualified string) string {
 	if qualifier, _, found := strings.Cut(qualified, "/"); found {
 		return qualifier

@@ -20,7 +20,7 @@ const (
 type ConfigMap struct {
 	Meta
 	Data map[string]string `json:"Data"`
-	// TooLarge is set if Data was dropped, except for a CA bundle.
+	// TooLarge is set if the ConfigMap exceeds the size limit. Data then holds at most the CA bundle.
 	TooLarge bool `json:"TooLarge"`
 	// Unreadable says why the object could not be read, and how to fix that. Forbidden is set if RBAC denies the access.
 	Unreadable string `json:"Unreadable"`

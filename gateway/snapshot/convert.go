@@ -55,7 +55,7 @@ func FromService(in *corev1.Service) *Service {
 		ClusterIPs:         parseAddresses(in.Spec.ClusterIPs),
 		ClientIPAffinity:   fromSessionAffinity(&in.Spec),
 		Annotations:        serviceAnnotations(in.Annotations),
-		ForeignAnnotations: foreignAnnotations(in.Annotations), // access rules of other products
+		ForeignAnnotations: foreignAnnotations(in.Annotations), // the annotations with access rules of other gateway products
 
 		LoadBalancer:        fromLoadBalancer(in),
 		PublishNotReady:     in.Spec.PublishNotReadyAddresses,
@@ -88,7 +88,7 @@ func FromEndpointSlice(in *discoveryv1.EndpointSlice) *EndpointSlice {
 	}
 	out := &EndpointSlice{Meta: fromMeta(&in.ObjectMeta)}
 	out.Service = Key{Namespace: out.Namespace, Name: intern(in.Labels[discoveryv1.LabelServiceName])}
-	// A slice counts as handwritten unless Kubernetes' own controller derived it from the selector of a Service.
+	// A slice counts as managed externally unless Kubernetes' own controller derived it from the selector of a Service.
 	out.ManagedExternally = in.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io"
 	for i := range in.Ports {
 		p := &in.Ports[i]
@@ -169,8 +169,9 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	return out
 }
 
-// copyPaths copies the paths of a rule, and saves memory in two ways. Consecutive paths with the same Service share one backend.
-// And PathType is a pointer, so all "Prefix" paths of an Ingress, for example, point to the same string in sharedPathTypes.
+// copyPaths copies the paths of a rule, and saves memory in two ways. First, consecutive paths with the same Service share one backend.
+// Second, PathType is a pointer, and the paths of one Ingress share its target. For example, all "Prefix" paths point to the one string in
+// sharedPathTypes.
 func copyPaths(
 	in *networkingv1.HTTPIngressRuleValue, sharedPathTypes map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {

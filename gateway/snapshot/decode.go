@@ -27,7 +27,8 @@ const TooManyUnknown = "spec"
 const (
 	// unknownPerPass is the number of unknown fields after which sigs.k8s.io/json stops reporting them.
 	unknownPerPass = 100
-	maxPasses      = 32
+	// maxPasses limits how often unknownInSpec decodes one object.
+	maxPasses = 32
 )
 
 // DecodeStrictly decodes JSON as the API server does with fieldValidation=Strict, and returns an error for each unknown or duplicate
@@ -92,8 +93,8 @@ func (k Kind) decodeInto(raw []byte, apiObject any) (unknown []string, err error
 	return k.unknownInSpec(raw)
 }
 
-// unknownInSpec lists all unknown fields of a spec. The decoder reports only 100 per pass, so the reported fields are removed and the
-// spec is decoded again. Otherwise, a harmless new field in every match of a large route could hide an unknown filter.
+// unknownInSpec lists all unknown fields of a spec. The decoder reports only 100 at a time, so unknownInSpec removes the reported fields
+// and decodes the spec again. Otherwise, a harmless new field in every match of a large route could hide an unknown filter.
 func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	var object map[string]any
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
@@ -101,7 +102,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	}
 	object = map[string]any{"spec": object["spec"]}
 	renameSessionFields(object) // from their names in Gateway API 1.7 to those in 1.6
-	// An empty `filters` field has no effect, so it is not reported even where headgate knows no such field.
+	// Remove each empty field `filters`. It has no effect, so it should not be reported even in a place where headgate knows no such field.
 	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
 
 	var unknown []string

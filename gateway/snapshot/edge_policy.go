@@ -14,7 +14,7 @@ const (
 	KindEdgePolicy = "EdgePolicy"
 	PolicyGroup    = "headgate.io"
 	PolicyVersion  = "v1alpha1"
-	// PoliciesAnnotation lists the policies of an object.
+	// PoliciesAnnotation is the annotation headgate.io/policies, with which an object references its policies.
 	PoliciesAnnotation = ServicePrefix + "policies"
 )
 
@@ -22,7 +22,7 @@ const (
 // trigger a rebuild of the configuration.
 type EdgePolicy struct {
 	Meta
-	// Spec is JSON with sorted keys, and has the unknown fields, too. gateway/edgepolicy reads it.
+	// Spec is the spec as JSON with sorted keys, including any unknown fields. The package gateway/edgepolicy parses it.
 	Spec json.RawMessage `json:"Spec"`
 	// Misplaced lists the unknown top-level fields, which usually belong inside spec.
 	Misplaced []string `json:"Misplaced,omitempty"`
@@ -40,8 +40,8 @@ func (p *EdgePolicy) AllTargets() []PolicyTarget {
 	return p.Targets
 }
 
-// fromEdgePolicy accepts any fields. The CRD preserves unknown fields, so that a wrongly indented access rule is reported instead of
-// silently dropped. in is the whole object as untyped JSON.
+// fromEdgePolicy converts an EdgePolicy, which is given as untyped JSON. It keeps unknown fields, as the CRD does. That way, a wrongly
+// indented access rule is reported instead of silently dropped.
 func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 	spec, err := json.Marshal((*in)["spec"])
 	if err != nil {
@@ -55,8 +55,8 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 		}
 	}
 	fields, _ := (*in)["spec"].(map[string]any)
-	// Look for targets of any kind, both inside the spec and beside it. The parser is the one for other products' policies.
-	// The two flags make that parser accept Services and Ingresses as targets.
+	// Look for targets both inside the spec and beside it. PolicyKind.targets is the parser for the targets of other products' policies. The
+	// two flags make it accept Services and Ingresses as targets, besides the kinds of Gateway API.
 	kind := PolicyKind{enforcedForServices: true, mayTargetIngress: true}
 	out.Targets = append(kind.targets(fields), kind.targets(*in)...)
 	return out, nil

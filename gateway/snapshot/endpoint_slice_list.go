@@ -9,8 +9,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// endpointSliceList implements List, the accessors for one kind of object in a Snapshot, for EndpointSlices. They change far more
-// often than other kinds. So they are stored in a sorted.List, which can be updated without copying the whole list.
+// endpointSliceList implements List for EndpointSlices. A List has the accessors for one kind of object in a Snapshot. EndpointSlices
+// change far more often than other kinds, so they are stored in a sorted.List, which can be updated without copying the whole list.
 type endpointSliceList struct {
 	// converter provides the methods that turn the Kubernetes type into headgate's trimmed EndpointSlice.
 	converter[discoveryv1.EndpointSlice, EndpointSlice, *EndpointSlice]

@@ -24,8 +24,8 @@ const (
 	KindNginxPolicy       = "Policy"
 )
 
-// traefikFilters describes Traefik's kinds. The function `restricts` reports whether a spec may keep clients out. mentions(words)
-// builds such a function, which searches the whole spec for any of the words.
+// traefikFilters describes Traefik's kinds. The field restricts is a function that reports whether an object's spec may keep clients out.
+// For example, mentions("clientauth") returns a function that reports true if that word occurs anywhere in the spec.
 func traefikFilters() []PolicyKind {
 	var kinds []PolicyKind
 	for _, apiVersion := range []string{"traefik.io/v1alpha1", "traefik.containo.us/v1alpha1"} {
@@ -37,13 +37,13 @@ func traefikFilters() []PolicyKind {
 	return kinds
 }
 
-// middlewareRestricts reports whether a Traefik Middleware may restrict access. Every type of middleware does, except for the listed
-// harmless ones. Rewrites and redirects count, because they decide which paths of a backend are reachable. Setting request headers
-// counts, because a backend may trust them.
+// middlewareRestricts reports whether a Traefik Middleware may restrict access. It assumes so for every type of middleware that is not
+// listed as harmless. Rewrites and redirects are not harmless, because they decide which paths of a backend are reachable. The type
+// "headers" is harmless unless it limits the allowed hosts, or sets request headers, which a backend may trust.
 func middlewareRestricts(spec map[string]any) bool {
 	const harmless = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
-	// Both helpers take a space-separated list, and return a predicate. The type of a middleware is the name of its field in the spec.
+	// The type of a middleware is the name of its field in the spec. The next two calls each return a function that tests a map.
 	hasOtherType := hasFieldsOtherThan(harmless)
 	controlsRequests := mentions("allowedhosts customrequestheaders")
 	return hasOtherType(spec) || controlsRequests(headers)
@@ -69,7 +69,7 @@ func ForeignFilterKind(apiVersion, name string) (Kind, bool) {
 	return kind, found && kind.Feature == ForeignFilters
 }
 
-// foreignFilterKinds returns a Kind, which tells headgate how to watch and read the objects, for each filter of each known product.
+// foreignFilterKinds returns one Kind for each kind of filter of each known product. A Kind tells headgate how to watch and read objects.
 func foreignFilterKinds() []Kind {
 	var kinds []Kind
 	for _, product := range Products() {
@@ -113,7 +113,8 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	return out
 }
 
-// digest hashes the fields of a spec that may restrict access. For example, a change to the cors of a SecurityPolicy leaves it the same.
+// digest hashes the fields of a spec that may restrict access. For example, the hash of Envoy Gateway's SecurityPolicy stays the same if
+// only the field cors changes.
 func (k PolicyKind) digest(spec map[string]any) string {
 	rules := map[string]any{}
 	if k.restricts(spec) {

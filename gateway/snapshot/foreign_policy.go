@@ -68,7 +68,7 @@ func (t PolicyTarget) Selects(set map[string]string) bool {
 // "AuthorizationPolicy.security.istio.io", because different products use the same names for their kinds.
 func (k Kind) Foreign() bool { return k.Feature == ForeignPolicies || k.Feature == ForeignFilters }
 
-// BareName is the value of kind in a manifest.
+// BareName returns the Name without a group at its end, such as "AuthorizationPolicy". A manifest has this value in its field kind.
 func (k Kind) BareName() string { return strings.TrimSuffix(k.Name, "."+k.Group) }
 
 // ForeignKind looks up the policy kind that a manifest is meant to be. It ignores the version, and tolerates a misspelt group.
@@ -102,8 +102,8 @@ func mayMeanGroup(written, known string) bool {
 	return strings.Contains(strings.ToLower(written), project)
 }
 
-// foreignKinds returns a Kind for each kind of policy of each known gateway product. A PolicyKind describes such a policy: its API
-// names, and a function that tells whether a spec restricts access. The Kind is the form in which headgate watches and stores it.
+// foreignKinds returns a Kind for each kind of policy of each known gateway product. A Kind tells headgate how to watch and store objects.
+// It is built from a PolicyKind, which has the policy's API names and a function that tells whether a spec restricts access.
 func foreignKinds() []Kind {
 	var kinds []Kind
 	for _, product := range gatewayControllers() {
@@ -118,14 +118,15 @@ func foreignKinds() []Kind {
 	return kinds
 }
 
-// asKind returns the Kind by which sources watch and store these policies. read summarizes one object for Snapshot.ForeignPolicies.
-// The caller must set the Kind's Feature and RBACComment.
+// asKind returns the Kind with which headgate watches and stores these policies. read turns the untyped JSON of one object into the summary
+// that the Snapshot holds. The caller must set the Kind's Feature and RBACComment.
 func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	group, version, _ := strings.Cut(k.APIVersion, "/")
 	name := k.Kind + "." + group
 	list := foreignList{name: name}
 	list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return read(*in), nil }
-	// A map entry has no address, so this accessor points to a copy and is only good for reading. foreignList.Patch does the writing.
+	// list.field must return a pointer to the stored policies. They are in a map, whose entries have no address, so it points to a copy. That
+	// is only good for reading, and foreignList.Patch below does the writing.
 	list.field = func(s *Snapshot) *[]*ForeignPolicy {
 		policies := s.ForeignPolicies[name]
 		return &policies
@@ -135,8 +136,9 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	}
 }
 
-// foreignList stores the policies of one kind in a Snapshot. Other kinds have a slice of their own there, which typedList reads and
-// writes through the pointer that its function field returns. Foreign kinds share the map Snapshot.ForeignPolicies, with name as the key.
+// foreignList stores the policies of one kind in a Snapshot. The embedded typedList expects a slice field of the Snapshot for each kind,
+// and reaches it through the pointer that typedList.field returns. Foreign kinds have no such field. They share the map
+// Snapshot.ForeignPolicies, in which name is the key.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
 	name string
@@ -165,7 +167,8 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 // policy must not leave its targets unprotected.
 type rawPolicy map[string]any
 
-// lenientSpec returns the policy's spec. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
+// lenientSpec returns the policy's spec. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake. A field that
+// lists targets, such as targetRef, is never taken for a misspelt spec.
 func (in rawPolicy) lenientSpec() map[string]any {
 	spec := map[string]any{}
 	for _, field := range slices.Sorted(maps.Keys(in)) {
@@ -276,6 +279,8 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
 	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
 	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
+	// Outside Gateway API, only an Ingress or a Service can be a target, and only for the kinds of policy that support it. A reference to a
+	// kind of Gateway API matches none of these cases, and t stays as it is.
 	switch {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.mayTargetIngress:
 		t.Kind = "Ingress"
@@ -302,6 +307,7 @@ func (t PolicyTarget) withSelector(field string, entry any) (PolicyTarget, bool)
 		return t, false
 	}
 	// Under targetSelectors, {kind: HTTPRoute} selects all HTTPRoutes. Under targetRefs, it is only a reference that lacks its name.
+	// Searching only for "sel" tolerates a typo in the rest of the field's name.
 	inSelectorField := strings.Contains(strings.ToLower(field), "sel")
 	hasLabelConditions := len(written.MatchLabels) > 0 || len(written.MatchExpressions) > 0
 	return t, inSelectorField || hasLabelConditions

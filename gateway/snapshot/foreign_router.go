@@ -14,15 +14,15 @@ const KindIngressRoute = "IngressRoute"
 type ForeignRouter struct {
 	// Match is Traefik's rule, such as "Host(`shop.example.com`) && PathPrefix(`/admin`)".
 	Match string `json:"Match"`
-	// Exposure identifies where the route is served: its class, its entry points, its parents, and whether it needs TLS. The text
-	// is never parsed. It is hashed into the route's fingerprint, so a change of its format would change all such fingerprints.
+	// Exposure identifies where the route is served: its class, its entry points, its parents, and whether it needs TLS. The text is never
+	// parsed. headgate hashes it to notice changes of the route, so a new format would make every route look changed.
 	Exposure string `json:"Exposure"`
-	// Middlewares and TLSOption are as they are written, so the namespace may be missing.
+	// Middlewares and TLSOption hold the references as the route's author wrote them, so the namespace may be missing.
 	Middlewares []Key `json:"Middlewares,omitempty"`
 	TLSOption   Key   `json:"TLSOption,omitzero"`
 }
 
-// readRouters extracts the routes from the spec of an IngressRoute. Fields of the wrong type are ignored.
+// readRouters extracts the routes from an IngressRoute. fields is its spec as untyped JSON. Fields of the wrong type are ignored.
 func readRouters(fields map[string]any, annotations map[string]string) (routers []ForeignRouter) {
 	spec := decodeLeniently[struct {
 		IngressClassName string

@@ -97,8 +97,8 @@ type ReferenceGrant struct {
 type BackendTLSPolicy struct {
 	Meta
 	Spec gatewayv1.BackendTLSPolicySpec `json:"Spec"`
-	// V1alpha2 is set if Spec was converted from the API version v1alpha2. Only that version lets a target name a namespace, so Spec has
-	// no place for it, and TargetNamespace holds it.
+	// V1alpha2 is set if Spec was converted from the API version v1alpha2. In that version, a target can name a namespace. The v1 Spec has no
+	// field for that namespace, so TargetNamespace holds it.
 	V1alpha2        bool   `json:"V1alpha2,omitempty"`
 	TargetNamespace string `json:"TargetNamespace,omitempty"`
 	// Unreadable is set if the policy's manifest is invalid. Only its targets are known, and they fail closed.
@@ -127,8 +127,8 @@ func (k Kind) HasHeadgateConditions() bool { return k.HasGatewayStatus() || k.Na
 // gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry:
 //   - OlderVersions lists the API versions to try if the cluster does not serve v1.
 //   - RBACComment becomes a comment in the generated RBAC role.
-//   - List takes two functions. The first converts an API object; infallible only adds a nil error to its result. The second points to
-//     the field of Snapshot that stores the converted objects.
+//   - List is built by listOf from two functions. The first converts an API object; infallible only adds a nil error to its result.
+//     The second points to the field of Snapshot that stores the converted objects.
 func gatewayKinds() []Kind {
 	backendTLSPoliciesField := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
@@ -192,7 +192,7 @@ func gatewayKinds() []Kind {
 	return append(kinds, foreignKinds()...)
 }
 
-// UsesGateways reports whether a GatewayClass names one of the controllers.
+// UsesGateways reports whether a GatewayClass has one of the given controller names.
 func (s *Snapshot) UsesGateways(controllers ...string) bool {
 	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool {
 		return slices.Contains(controllers, string(c.Spec.ControllerName))
@@ -210,7 +210,7 @@ func fromGateway(in *gatewayv1.Gateway) *Gateway {
 			out.Status.HasHostname = true // a host name instead of an IP address
 		}
 	}
-	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "addresses")
+	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "addresses") // managedFields records who wrote status.addresses
 	return out
 }
 

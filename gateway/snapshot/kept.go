@@ -9,9 +9,10 @@ import (
 // Kept holds the last good versions of objects whose current version is invalid. headgate keeps serving these versions, so they are
 // saved in last-good.json to survive a restart of the daemon. The lists are sorted by key.
 type Kept struct {
-	// Ingresses are earlier versions that are either still served, or whose paths fail closed while the new version is invalid.
+	// Ingresses are the last good versions of Ingresses. Each is either still served, or only says which paths must fail closed.
 	Ingresses []*Ingress `json:"Ingresses"`
-	// Classless lists the Ingresses without a class that stay served because they were served before. It is nil if this was never recorded.
+	// Classless lists the Ingresses that name no ingress class, and that headgate keeps serving because it has served them before. It is nil
+	// if no such list was ever recorded.
 	Classless []Key `json:"Classless"`
 	// PortMaps hold the last good entries of ingress-nginx's ConfigMaps tcp-services and udp-services.
 	PortMaps []*ConfigMap `json:"PortMaps,omitempty"`

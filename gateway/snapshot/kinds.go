@@ -15,8 +15,10 @@ func Kinds() []Kind { return kinds() }
 
 var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed, and needed for every object
 
-// listKinds builds the table; the type Kind below explains its fields. In each entry, listOf takes two functions. The first converts
-// the API's object to our trimmed type, and the second points to the field of Snapshot in which the results are stored.
+// listKinds builds the list that Kinds returns. The type Kind below explains the fields.
+//
+// In each entry, listOf takes two functions. The first converts an object of the Kubernetes API to this package's trimmed type; infallible
+// wraps a conversion that returns no error. The second points to the field of Snapshot in which the results are stored.
 func listKinds() []Kind {
 	basic := []Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
@@ -55,8 +57,9 @@ func listKinds() []Kind {
 		List:        listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", IsCustomResource: true, Feature: PodBlocks,
-		// Calico can serve this API group in two ways. Real CRDs hold the only copy of the data, so they must be read. Calico's aggregated
-		// API server merely mirrors the v1 objects above, and may be down, so it is ignored. Only the CRDs include the resource ipamblocks.
+		// Calico can serve this API group in two ways. If it uses CRDs, they hold the only copy of the data, and headgate must read them. If it
+		// uses its aggregated API server, that server only mirrors the v1 objects above and may be down, so headgate ignores it. The resource
+		// ipamblocks tells the two ways apart, because it exists only with the CRDs.
 		RequiredSibling: "ipamblocks",
 		RBACComment:     "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
@@ -102,13 +105,12 @@ type Kind struct {
 	RequiredSibling string
 	// FieldSelector is a field selector that limits what is watched; "" means everything.
 	FieldSelector string
-	// Feature makes the kind optional. headgate watches it, and the generated RBAC role allows that, only if the feature is in use.
-	// If the kind cannot be read then, headgate carries on without it, and lists it in Snapshot.UnreadableKinds.
-	// Every new kind needs a Feature, because the RBAC roles of existing installations do not allow reading it.
+	// Feature makes the kind optional. headgate watches the kind, and the generated RBAC role allows that, only if the feature is in use. If
+	// an optional kind cannot be read, headgate carries on without it, and lists it in Snapshot.UnreadableKinds. Every new kind needs a
+	// Feature, because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
-	// WatchedByName is true if an object of this kind is watched only while another object references it, as an
-	// annotation may name a ConfigMap.
-	// Such a kind never appears in Snapshot.UnreadableKinds.
+	// WatchedByName is true if an object of this kind is watched only while another object references it. For example, a ConfigMap is watched
+	// while an annotation names it. Such a kind never appears in Snapshot.UnreadableKinds.
 	WatchedByName bool
 	// RBACComment explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
 	RBACComment string
@@ -135,7 +137,7 @@ const (
 	EdgePolicies    Feature = "EdgePolicies"    // headgate's own policies
 )
 
-// KindsFor returns the required kinds and those of the features.
+// KindsFor returns the kinds that headgate always needs, and the optional kinds that the given features need.
 func KindsFor(features []Feature) []Kind {
 	return slices.DeleteFunc(slices.Clone(Kinds()), func(k Kind) bool { return k.Optional() && !slices.Contains(features, k.Feature) })
 }

@@ -14,7 +14,7 @@ import (
 // FieldManager is headgate's name in managedFields.
 const FieldManager = "headgate"
 
-// The annotations of other controllers that are kept for a Service of type LoadBalancer.
+// These are the prefixes and names of other controllers' annotations that a Snapshot keeps for a Service of type LoadBalancer.
 const (
 	MetalLBPrefix          = "metallb.io/"
 	OldMetalLBPrefix       = "metallb.universe.tf/"
@@ -24,7 +24,7 @@ const (
 )
 
 // AddressAnnotations returns all full names of an address annotation such as "loadBalancerIPs", in order of precedence: headgate's,
-// MetalLB's, and then Cilium's. They apply to Services and Gateways.
+// MetalLB's, and then Cilium's, which has its own names for them. The annotations apply to Services and Gateways.
 func AddressAnnotations(name string) []string {
 	ciliumName := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
 	return []string{
@@ -56,7 +56,8 @@ type AddressStatus struct {
 	HasHostname bool `json:"Named"`
 	// WrittenByHeadgate is set if headgate wrote the addresses.
 	WrittenByHeadgate bool `json:"Ours"`
-	// Carried is set after a move to another cluster, while the addresses from the old cluster are not yet written to this status.
+	// Carried is set after the object has moved here from another cluster. Addresses then holds its addresses from the old cluster, which have
+	// not been written to its status in this cluster yet.
 	Carried bool `json:"Carried,omitempty"`
 	// OtherWriter is the last field manager other than headgate that wrote to the Service's status, such as "cilium-operator-lb-ipam".
 	OtherWriter string `json:"-"`
@@ -87,7 +88,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
 		Labels:           maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
-	// Keep only the annotations of MetalLB and Cilium, and the source ranges.
+	// Keep only the annotations of MetalLB and Cilium, and the source ranges. headgate's own annotations are in Service.Annotations.
 	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
 		prefixes := []string{MetalLBPrefix, OldMetalLBPrefix, ciliumPrefix, oldCiliumPrefix}
 		hasKnownPrefix := slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
@@ -111,8 +112,8 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	return out
 }
 
-// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status:
-// a controller that only removes addresses does not own the address list, but usually owns a condition.
+// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status, and
+// not only at the addresses. A controller that only removes addresses does not own the address list, but usually owns a condition.
 func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	var last metav1.ManagedFieldsEntry
 	for _, m := range managers {
@@ -123,7 +124,8 @@ func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	return intern(last.Manager)
 }
 
-// wroteStatus reports whether headgate wrote a list in the status. The list is atomic, so whoever changed it last is its only manager.
+// wroteStatus reports whether headgate wrote the named list in the status, such as "addresses". Kubernetes treats such a list as one value,
+// so managedFields names only whoever changed it last.
 func wroteStatus(managers []metav1.ManagedFieldsEntry, list string) bool {
 	return slices.ContainsFunc(managers, func(m metav1.ManagedFieldsEntry) bool {
 		if m.Manager != FieldManager || m.Subresource != "status" || m.FieldsV1 == nil {

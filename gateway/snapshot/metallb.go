@@ -20,8 +20,8 @@ type IPAddressPool struct {
 	ServiceSelectors   []string          `json:"ServiceSelectors"`
 }
 
-// PoolSelection selects the address pools and Services that an advertisement applies to. Without Pools and PoolSelectors, it selects
-// all pools.
+// PoolSelection selects the address pools and Services that an advertisement applies to. If Pools and PoolSelectors are both empty, it
+// selects all pools.
 type PoolSelection struct {
 	Pools            []string `json:"Pools"`
 	PoolSelectors    []string `json:"PoolSelectors"`
@@ -36,8 +36,9 @@ type L2Advertisement struct {
 	Interfaces []string `json:"Interfaces"`
 }
 
-// The raw types mirror MetalLB's manifests. The functions below convert them to the smaller types above. unversioned clears the
-// resourceVersion and the generation, so that a write to a field that headgate does not read leaves the result unchanged.
+// The types rawIPAddressPool and rawL2Advertisement mirror MetalLB's manifests, and the functions below convert them to the smaller types
+// above. Each conversion calls unversioned, which clears the resourceVersion and the generation. An edit of a field that headgate does not
+// read therefore leaves the converted object unchanged.
 
 type rawIPAddressPool struct {
 	metav1.ObjectMeta `json:"metadata"`

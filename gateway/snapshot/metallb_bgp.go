@@ -75,8 +75,8 @@ type Community struct {
 	Values map[string]string `json:"Values"`
 }
 
-// metalLBKinds describes MetalLB's kinds for BGP. RBACComment becomes a comment in the generated RBAC role. List pairs the conversion
-// function with the field of Snapshot that stores the results.
+// metalLBKinds describes MetalLB's kinds for BGP. RBACComment becomes a comment in the generated RBAC role. listOf pairs the conversion
+// function with the field of Snapshot that stores the results, and infallible wraps a conversion that returns no error.
 func metalLBKinds() []Kind {
 	kinds := []Kind{{
 		Name: "BGPPeer", Version: "v1beta2", OlderVersions: []string{"v1beta1"}, Resource: "bgppeers",
@@ -132,8 +132,10 @@ type rawBGPPeer struct {
 	} `json:"spec"`
 }
 
-// fromBGPPeer converts the custom resource. Like the other conversions, it drops the resource version and the generation,
-// so that a write which changes no field of interest does not count as a change. If both are set, spec.localASN overrides spec.myASN.
+// fromBGPPeer converts the custom resource. If both spec.localASN and spec.myASN are set, spec.localASN wins.
+//
+// Like the other conversions, it calls unversioned to drop the resource version and the generation. An edit of a field that headgate does
+// not read therefore does not count as a change.
 func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 	spec := &in.Spec
 	nodes, err := selectorStrings("spec.nodeSelectors", spec.NodeSelectors)

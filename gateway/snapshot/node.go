@@ -21,8 +21,8 @@ type Node struct {
 	PodCIDRs []netip.Prefix `json:"PodCIDRs"`
 	// Ready is true while the condition Ready is True.
 	Ready bool `json:"Ready"`
-	// Excluded is true for a node whose NodePorts load balancers should not use: it has the label
-	// node.kubernetes.io/exclude-from-external-load-balancers (kubeadm puts it on the control plane), or is being deleted.
+	// Excluded is true if load balancers should not send traffic to the node's NodePorts. That is the case if the node is being deleted, or
+	// has the label node.kubernetes.io/exclude-from-external-load-balancers, which kubeadm puts on control plane nodes.
 	Excluded bool `json:"Excluded"`
 	// The data from each CNI's node annotations, or nil if the node has no such annotations.
 	Flannel *FlannelNode `json:"Flannel"`
@@ -154,9 +154,10 @@ func fromOVN(annotations map[string]string) *OVNNode {
 		return nil
 	}
 	out := &OVNNode{}
+	// The subnets are JSON such as {"default": ["10.244.0.0/24"]}. Older releases write a single string instead of the list.
 	var (
 		list    struct{ Default []string }
-		single  struct{ Default string } // older releases, single stack
+		single  struct{ Default string }
 		primary struct{ IPv4, IPv6 string }
 	)
 	if json.Unmarshal([]byte(subnets), &list) == nil {
@@ -182,7 +183,7 @@ func hostAddresses(in ...string) []netip.Addr {
 	return out
 }
 
-// parsePrefixes returns each prefix once, without host bits.
+// parsePrefixes parses CIDRs, and clears their host bits. It skips duplicates, invalid entries and IPv4-mapped IPv6 prefixes.
 func parsePrefixes(in []string) []netip.Prefix {
 	var out []netip.Prefix
 	seen := map[netip.Prefix]bool{}

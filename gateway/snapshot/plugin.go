@@ -14,7 +14,7 @@ type Plugin struct {
 	Source string `json:"-"` // the Lua code
 	// Hooks lists the hook functions that the plugin defines, such as "access", sorted.
 	Hooks []string `json:"Hooks"`
-	// Finite is set if the code has no loop and no function besides its hooks, so it cannot run forever.
+	// Finite is set if the code has no loop and defines no function besides its hooks, so it cannot run forever.
 	Finite bool `json:"Finite"`
 	// Schema describes the plugin's configuration. If it is nil, any configuration is accepted.
 	Schema *PluginField `json:"Schema"`

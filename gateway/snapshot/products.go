@@ -28,7 +28,7 @@ type Product struct {
 	Filters []PolicyKind
 }
 
-// PolicyKind is a custom resource that attaches to objects of Gateway API, or that they refer to.
+// PolicyKind describes a custom resource of another product: either a policy, which selects its targets, or a filter, which a route names.
 type PolicyKind struct {
 	// APIVersion is the most common version. Any other version of the group is read too.
 	APIVersion, Kind, Resource string
@@ -44,12 +44,14 @@ type PolicyKind struct {
 	clusterWide bool
 }
 
-// IngressNginx is the name of the product whose annotations headgate serves on Ingresses.
+// IngressNginx is the name of the product ingress-nginx. Unlike those of other products, headgate implements its annotations on Ingresses.
 const IngressNginx = "ingress-nginx"
 
 // Products lists all known products. The watches, the RBAC roles, the manifest parser and the reference page are derived from it.
 func Products() []Product { return append(ingressControllers(), gatewayControllers()...) }
 
+// ingressControllers lists the products that are mainly configured by annotations. A field restricts is a function that tests an object's
+// spec; hasFieldsOtherThan and mentions below build such functions.
 func ingressControllers() []Product {
 	words := strings.Fields
 	haproxyIngress := words(
@@ -108,6 +110,7 @@ func ingressControllers() []Product {
 	}}
 }
 
+// gatewayControllers lists the products whose policies attach to Gateway API objects.
 func gatewayControllers() []Product {
 	const (
 		envoy    = "gateway.envoyproxy.io/v1alpha1"
@@ -120,6 +123,7 @@ func gatewayControllers() []Product {
 	}
 	alwaysRestricts := func(map[string]any) bool { return true }
 	neverRestricts := func(map[string]any) bool { return false }
+	// mentions returns a function that reports whether any of the words occurs anywhere in a spec.
 	mentionsEnvoyAccessFilter := mentions(
 		"rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
 	mentionsGlooAccessOption := mentions("extauth extproc jwt rbac waf")

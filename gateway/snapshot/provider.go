@@ -11,8 +11,8 @@ type Provider struct {
 	Keys      []jwk.Key         `json:"Keys"`
 	// KeysSince is when Keys last changed, in nanoseconds since 1970.
 	KeysSince int64 `json:"KeysSince"`
-	// Origins lists the servers that the fetch must contact, sorted and in the format of provider.URL.Origin. The next build of the
-	// configuration resolves them to upstreams.
+	// Origins lists the servers that the fetch must contact, each as scheme, host and port (see provider.URL.Origin). It is sorted. The next
+	// build of the configuration turns them into upstreams.
 	Origins []string `json:"Origins"`
 	Err     string   `json:"Err"`
 }

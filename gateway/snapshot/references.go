@@ -10,8 +10,8 @@ import (
 // MaxAliases is the longest chain of ExternalName Services that may lead to a Service with endpoints.
 const MaxAliases = 8
 
-// ServiceOfName parses a cluster DNS name of the form NAME.NAMESPACE[.svc[.DOMAIN]], and returns the zero key for any other name.
-// The result is certain if the name ends in ".svc" or ".svc.cluster.local". A name such as "web.shop" could also be a public one.
+// ServiceOfName parses a cluster DNS name of the form NAME.NAMESPACE[.svc[.DOMAIN]], and returns the zero key for any other name. certain
+// is true if the name ends in ".svc" or ".svc.cluster.local". Other names, such as "web.shop", could also be public DNS names.
 func ServiceOfName(host string) (key Key, certain bool) {
 	labels := strings.SplitN(host, ".", 4) // name, namespace, "svc", and the whole domain
 	if len(labels) < 2 {
@@ -40,6 +40,7 @@ func ServiceForDNSName(name string, resolution *Resolution) (Key, bool) {
 		return key, true
 	}
 	looksLikeService := key != Key{}
+	// resolution.Unknown means that DNS has said that the name has no address. Addresses would hold those of an earlier lookup.
 	notInDNS := resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
 	return key, looksLikeService && notInDNS
 }

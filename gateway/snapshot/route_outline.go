@@ -7,15 +7,15 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// Route is a route of any kind of Gateway API.
+// Route is any kind of Gateway API route, such as an HTTPRoute or a TCPRoute.
 type Route interface {
 	Object
 	// LabelsAndAnnotations returns the route's labels and the annotations that headgate reads.
 	LabelsAndAnnotations() *Marks
 }
 
-// RouteOutline summarizes the parts of a route that affect access control, so that two routes or two versions can be compared. Its
-// strings are opaque. They are the same whether or not an API server has filled in the defaults.
+// RouteOutline summarizes the parts of a route that affect access control, so that two routes, or two versions of one route, can be
+// compared. Its strings are only meant for that comparison. They are the same whether or not an API server has filled in the defaults.
 type RouteOutline struct {
 	Parents, Hostnames []string
 	Rules              []RuleOutline
@@ -46,14 +46,15 @@ type outlineMatch struct {
 
 // String formats the match with Gateway API's defaults filled in, so that an omitted value equals the default.
 func (m outlineMatch) String() string {
-	// Of a gRPC method match, keep only the service and the method. Its third field, type, may have been filled in by an API server.
+	// A gRPC method match has the fields service, method and type. Drop type, because an API server may have filled in its default.
 	if grpc, isMapping := m.Method.(map[string]any); isMapping {
 		m.Method = []any{grpc["service"], grpc["method"]}
 	}
 	return fmt.Sprintf("%s %q %v %q %q", cmp.Or(m.Path.Type, "PathPrefix"), cmp.Or(m.Path.Value, "/"), m.Method, m.Headers, m.QueryParams)
 }
 
-// OutlineOf returns the outline of a route. It goes through JSON, in which all kinds of routes have the same field names.
+// OutlineOf returns the outline of a route. It encodes the route as JSON and decodes only the fields that it needs. That works for every
+// kind of route, because they all use the same field names.
 func OutlineOf(route Route) RouteOutline {
 	type rule struct {
 		Matches     []outlineMatch
@@ -101,8 +102,8 @@ func outlineOfRule(matches []outlineMatch, filters []outlineFilter) (rule RuleOu
 	return rule
 }
 
-// ClientValidation summarizes the Gateway's client certificate settings, with one string for each port and CA. The strings are opaque,
-// and only meant to be compared.
+// ClientValidation summarizes the Gateway's client certificate settings. The result has one string for each port, followed by one string
+// for each CA of that port. The strings are only meant to be compared.
 func (g *Gateway) ClientValidation() (texts []string) {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return nil

@@ -1,32 +1,33 @@
 package snapshot
 
-// renameSessionFields rewrites the sessionPersistence of a route from Gateway API 1.7 to 1.6, whose Go types headgate uses. For example,
-// cookie.name becomes sessionName. It reports whether the route had such fields.
+// renameSessionFields rewrites the sessionPersistence of a route from the format of Gateway API 1.7 to that of 1.6, because headgate uses
+// the Go types of 1.6. For example, cookie.name becomes sessionName. It reports whether the route had any fields of 1.7.
 func renameSessionFields(route map[string]any) (renamed bool) {
 	spec, _ := route["spec"].(map[string]any)
 	for _, item := range asList(spec["rules"]) {
 		rule, _ := item.(map[string]any)
 		session, _ := rule["sessionPersistence"].(map[string]any)
 		// In 1.7, the settings are nested under "cookie" or "header", depending on the session's type.
-		carrier := "cookie"
+		settingsField := "cookie"
 		if session["type"] == "Header" {
-			carrier = "header"
+			settingsField = "header"
 		}
-		settings, found := session[carrier].(map[string]any)
+		settings, found := session[settingsField].(map[string]any)
 		if !found {
 			continue
 		}
 		renamed = true
-		delete(session, carrier)
+		delete(session, settingsField)
 		for name, value := range settings {
-			switch path := carrier + "." + name; {
+			switch path := settingsField + "." + name; {
 			case name == "name":
 				session["sessionName"] = value
 			case path == "cookie.lifetimeType":
 				session["cookieConfig"] = map[string]any{name: value}
-			case path == "cookie.path" && value == "/": // drop it, because headgate always uses this path
+			case path == "cookie.path" && value == "/": // drop the field, because headgate's cookies always have this path
 			default:
-				session[path] = value // the decoder reports it as unknown, under its original path
+				// Version 1.6 has no such field. Store it under a key such as "cookie.path", which the decoder later reports as unknown.
+				session[path] = value
 			}
 		}
 	}

@@ -91,9 +91,11 @@ type Snapshot struct {
 	Plugins []*Plugin `json:"Plugins,omitempty"`
 	// UnreadableKinds lists the optional kinds that are needed but cannot be read, sorted by kind.
 	UnreadableKinds []Unread `json:"Unread"`
-	// SecretGrants is set if headgate may read Secrets only in certain namespaces. It is nil if it may read them in all that it serves.
+	// SecretGrants is set if RBAC lets headgate read Secrets only in certain namespaces. It is nil if headgate may read the Secrets of all
+	// namespaces that it serves.
 	SecretGrants *SecretGrants `json:"SecretGrants,omitempty"`
-	// Resolutions holds the DNS results for the ExternalNames of the last build, sorted by name. A missing name has not been looked up yet.
+	// Resolutions holds the DNS results for the Services of type ExternalName that the last build used, sorted by name. A name without an
+	// entry has not been looked up yet.
 	Resolutions []*Resolution `json:"Resolutions"`
 	// Providers holds the endpoints and keys of identity providers, sorted by ID.
 	Providers []*Provider `json:"Providers,omitempty"`
@@ -102,7 +104,7 @@ type Snapshot struct {
 	HealthCheckResults []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`
-	// Classless records which Ingresses without a class are served. The gateway hosts share this record. It may be nil.
+	// Classless records which Ingresses are served although they name no ingress class. The edge hosts share this record. It may be nil.
 	Classless *Classless `json:"Classless"`
 	// FreedAddresses is an encoded history of released load balancer addresses and their owners.
 	// It lets a Service that is deleted and created again get its former address back.
@@ -127,7 +129,8 @@ type Unread struct {
 // Cause is why a kind cannot be read.
 type Cause string
 
-// With Forbidden and Failed, the Snapshot keeps the objects that were last read. With NotInstalled, the kind's list is empty.
+// These are the causes. With Forbidden and Failed, the Snapshot keeps the objects that were last read. With NotInstalled, the kind's list
+// is empty.
 const (
 	Forbidden    Cause = "Forbidden"    // RBAC denies the access
 	NotInstalled Cause = "NotInstalled" // the cluster has no such custom resource, which is normal
@@ -145,10 +148,10 @@ type Meta struct {
 	Created time.Time `json:"Created"`
 	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string `json:"Origin"`
-	// FormerUID is set for an object with sticky sessions after a move to another cluster. It is the object's UID in the old cluster.
-	// Cookie keys are derived from it, so that sessions survive the move.
+	// FormerUID is set for an object with sticky sessions that has moved here from another cluster. It is the object's UID in the old cluster.
+	// The keys of session cookies are derived from that UID, so that sessions survive the move.
 	FormerUID string `json:"FormerUID,omitempty"`
-	// UnknownFields are the fields in the spec of a Gateway API object that the cluster's CRDs have, and headgate does not know.
+	// UnknownFields lists the fields in the spec of a Gateway API object that the cluster's CRDs define, but that headgate does not know.
 	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`
 	// Draft holds the readable parts of the object's latest manifest while that manifest is invalid. A draft is never served.
 	//
@@ -185,7 +188,7 @@ type IngressClass struct {
 // ServiceType is spec.type of a Service.
 type ServiceType string
 
-// The service types; headless is ServiceClusterIP with no ClusterIPs.
+// These are the types of Service. A headless Service has the type ServiceClusterIP and no ClusterIPs.
 const (
 	ServiceClusterIP    ServiceType = "ClusterIP"
 	ServiceNodePort     ServiceType = "NodePort"
@@ -202,17 +205,17 @@ type Service struct {
 	Ports        []ServicePort `json:"Ports"`
 	// Families is spec.ipFamilies, the primary one first; manifests may leave it empty.
 	Families []Family `json:"Families"`
-	// LocalTraffic is externalTrafficPolicy: Local. A NodePort then leads only to the pods of its own node.
+	// LocalTraffic is true for externalTrafficPolicy: Local. A NodePort then leads only to the pods of its own node.
 	LocalTraffic bool `json:"LocalTraffic"`
 	// HealthCheckNodePort is set only for a LoadBalancer with externalTrafficPolicy: Local.
 	HealthCheckNodePort uint16 `json:"HealthCheckNodePort"`
-	// NoNodePorts is allocateLoadBalancerNodePorts: false. A port that names a NodePort still has it.
+	// NoNodePorts is true for allocateLoadBalancerNodePorts: false. A port that sets its nodePort explicitly still has that NodePort.
 	NoNodePorts bool `json:"NoNodePorts"`
 	// PublishNotReady is spec.publishNotReadyAddresses.
 	PublishNotReady bool `json:"PublishNotReady"`
-	// LoadBalancer is nil for the other types.
+	// LoadBalancer holds the settings of a Service of type LoadBalancer. It is nil for the other types.
 	LoadBalancer *LoadBalancer `json:"LoadBalancer"`
-	// HasSelector is true if a controller writes its EndpointSlices.
+	// HasSelector is true if spec.selector is set, so that Kubernetes itself writes the Service's EndpointSlices.
 	HasSelector bool `json:"HasSelector"`
 	// CompanionOf is set if headgate has created this Service to provide a NodePort for another Service. It is that Service's name.
 	CompanionOf string `json:"CompanionOf,omitempty"`
@@ -220,11 +223,11 @@ type Service struct {
 	ClientIPAffinity time.Duration `json:"ClientIP"`
 	// Annotations holds the annotations with the prefix "headgate.io/", which configure load balancing and health checks.
 	Annotations map[string]string `json:"Annotations"`
-	// ForeignAnnotations are the annotations by which other products restrict access to it.
+	// ForeignAnnotations are the annotations by which other gateway products restrict access to the Service.
 	ForeignAnnotations map[string]string `json:"Foreign,omitempty"`
 }
 
-// PortWithTarget returns the first port whose targetPort has the number or the name, or nil.
+// PortWithTarget returns the first port of the protocol whose targetPort is the given number or the given name, or nil.
 func (s *Service) PortWithTarget(number uint16, name, protocol string) *ServicePort {
 	for i, p := range s.Ports {
 		if p.Protocol != protocol || p.Number == 0 { // 0 is an invalid port
@@ -261,8 +264,8 @@ type ServicePort struct {
 	AppProtocol  string `json:"AppProtocol"` // as written, such as "kubernetes.io/h2c"
 }
 
-// EndpointSlice is a discovery.k8s.io/v1 EndpointSlice of address type IPv4 or IPv6
-// (slices of type FQDN are left out by the source, with a Fault).
+// EndpointSlice is a discovery.k8s.io/v1 EndpointSlice of address type IPv4 or IPv6. The source leaves out a slice of type FQDN, and
+// reports it in Snapshot.Faults.
 type EndpointSlice struct {
 	Meta
 	Service           Key            `json:"Service"` // label kubernetes.io/service-name, in the slice's namespace

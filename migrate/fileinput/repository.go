@@ -15,8 +15,9 @@ import (
 
 var errOutsideRepository = errors.New("the file is outside the named folders and their Git repositories")
 
-// PossibleOverlays takes the folders that the search for manifests has skipped, and returns the folders that may contain a Kustomize
-// overlay. It leaves out folders that are read anyway, through the paths on the command line.
+// PossibleOverlays returns the folders that may contain a Kustomize overlay which the migration has not read. paths are the paths on the
+// command line, and skipped lists the folders that the search for manifests has left out, such as hidden folders and symlinks. A skipped
+// folder is not returned if one of the paths leads to its content anyway.
 func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (folders []string) {
 	for _, folder := range skipped {
 		if mayHoldOverlay(folder) && !isCoveredByPaths(folder.Path, paths) {

@@ -15,8 +15,9 @@ import (
 // chart derives the Kubernetes objects that the official Helm chart of ingress-nginx would create from a release's values. It covers
 // only the parts that a migration reads, and does not run Helm.
 //
-// The embedded Release has the release's Name, the chart's Version, and the Values as a framework.Field, a node of parsed YAML. On a
-// Field, Get follows a dotted path, Key selects one key, and Peek returns the raw value or nil. A framework.Map is a map[string]any.
+// The embedded Release has the release's Name, the chart's Version, and the Helm Values. Values is a framework.Field, which is a node of
+// parsed YAML. On a Field, Get follows a dotted path, Key selects one key, and Peek returns the raw value or nil. The generated manifests
+// are of the type framework.Map, which is a map[string]any.
 type chart struct {
 	framework.Release
 	namespace string
@@ -71,8 +72,8 @@ func (c *chart) valueOr(path, fallback string) string {
 	return cmp.Or(formatValue(c.Values.Get(path)), fallback)
 }
 
-// isEnabled and isDisabled report whether a value is explicitly set to true or to false. Both return false for a missing value, so
-// !isDisabled tests an option that is on by default.
+// isEnabled and isDisabled report whether a value is explicitly set to true or to false. Both return false for a missing value. So
+// isEnabled tests an option that is off by default, and !isDisabled tests an option that is on by default.
 func (c *chart) isEnabled(path string) bool  { return c.valueOr(path, "") == "true" }
 func (c *chart) isDisabled(path string) bool { return c.valueOr(path, "") == "false" }
 
@@ -99,6 +100,7 @@ func (c *chart) labels() framework.Map {
 	}
 }
 
+// newManifest builds a Kubernetes object. body holds its other top-level fields, such as spec.
 func (c *chart) newManifest(apiVersion, kind, name string, annotations map[string]string, body framework.Map) framework.Map {
 	manifest := framework.Map{"apiVersion": apiVersion, "kind": kind}
 	metadata := framework.Map{"name": name, "annotations": annotations}
@@ -131,6 +133,7 @@ func (c *chart) manifests() []framework.Map {
 	return all
 }
 
+// configMaps returns the controller's main ConfigMap, and those for headers and for TCP and UDP services.
 func (c *chart) configMaps() (all []framework.Map) {
 	add := func(name string, data map[string]string) {
 		all = append(all, c.newManifest("v1", "ConfigMap", name, nil, framework.Map{"data": data}))
@@ -169,7 +172,7 @@ func (c *chart) args() []string {
 	flag("configmap", c.valueOr("controller.configMapNamespace", c.namespace)+"/"+c.controllerName)
 	if !c.isDisabled("controller.publishService.enabled") && !c.isDisabled("controller.service.enabled") {
 		service := c.valueOr("controller.publishService.pathOverride", c.namespace+"/"+c.controllerName)
-		if c.isDisabled("controller.service.external.enabled") {
+		if c.isDisabled("controller.service.external.enabled") { // only the internal Service exists
 			service += "-internal"
 		}
 		flag("publish-service", service)
@@ -285,7 +288,7 @@ func (c *chart) workload() framework.Map {
 		"template": framework.Map{"metadata": framework.Map{"labels": labels}, "spec": pod},
 	}
 	kind := "Deployment"
-	if c.valueOr("controller.kind", kind) == "DaemonSet" {
+	if c.valueOr("controller.kind", kind) == "DaemonSet" { // any other value gives a Deployment
 		kind = "DaemonSet"
 	}
 	return c.newManifest("apps/v1", kind, c.controllerName, nil, framework.Map{"spec": spec})

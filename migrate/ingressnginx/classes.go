@@ -22,8 +22,8 @@ import (
 // addFinding takes the level, a subject, a message, and optionally shell commands that resolve the finding. setKey takes a key of
 // headgate.yaml, an explanation for the user, and the values.
 type groupMigration struct {
-	// The embedded migration holds the merged configuration and the report. It belongs to the primary controller, whose ConfigMap all
-	// classes share.
+	// The embedded migration holds the merged configuration and the group's report. Its controller is the "primary" one, whose ConfigMap
+	// supplies the settings that nginx has only once.
 	*migration
 	// parts has one migration for each controller. In each, class is the controller's entry of ingressClasses, and exposure says how
 	// clients reach the controller today, usually through a Service.
@@ -37,7 +37,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 	all := in.snapshot()
 	for _, old := range controllers {
 		part := newMigration(in, all, old, options)
-		// Every new migration starts with a copy of the findings about the input. Drop them, so that only the group reports them.
+		// newMigration has copied the findings about the input into this report. Drop them here, so that only the group reports them.
 		part.report.Findings = part.report.Findings[len(in.findings):]
 		part.class = &config.IngressClass{} // makes deriveKeys put the per-class settings here
 		part.deriveKeys()
@@ -56,8 +56,8 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 	return g.finish()
 }
 
-// primary returns the migration of the controller whose ConfigMap supplies nginx's global settings. It prefers a controller that
-// trusts no proxy, because such settings cannot let the clients of another class forge their IP addresses.
+// primary returns the migration of the controller whose ConfigMap supplies nginx's global settings. It prefers a controller that trusts no
+// proxy in front of it. Otherwise that trust would extend to all classes, and their clients could forge their IP addresses.
 func (g *groupMigration) primary() *migration {
 	if at := slices.IndexFunc(g.parts, func(part *migration) bool { return !part.trustsProxy() }); at >= 0 {
 		return g.parts[at]
@@ -148,7 +148,7 @@ func (g *groupMigration) mergeKey(key string) {
 	var partsWithoutKey []*migration
 	for _, part := range g.parts {
 		partOrigin, partValues := part.file.Lookup(key)
-		if partOrigin == "" {
+		if partOrigin == "" { // this controller has not set the key
 			partsWithoutKey = append(partsWithoutKey, part)
 			continue
 		}
@@ -162,8 +162,8 @@ func (g *groupMigration) mergeKey(key string) {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
-		// Take the union of the values. For proxy.workerProcesses, that is a single value, because a controller either derives "0"
-		// (one worker per core) or nothing.
+		// Take the union of the values. For proxy.workerProcesses, the union is a single value, because a controller either derives "0" (one
+		// worker per core) or does not set the key.
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
@@ -179,8 +179,9 @@ func (g *groupMigration) mergeKey(key string) {
 	}
 }
 
-// askToIgnoreSnippets handles the case that only some controllers run the nginx snippets of Ingresses. The key "snippets" in
-// headgate.yaml would apply to all classes, so the user is asked to forbid snippets in the ConfigMaps of the other controllers.
+// askToIgnoreSnippets handles the case that only some controllers run the nginx snippets of Ingresses. Setting the key "snippets" in
+// headgate.yaml would turn snippets off for all classes. Instead, for each controller that runs no snippets, it asks the user to forbid
+// them in that controller's ConfigMap.
 func (g *groupMigration) askToIgnoreSnippets() {
 	for _, part := range g.parts {
 		configMap, _ := config.ParseKey(part.class.ConfigMap)
@@ -197,7 +198,7 @@ func (g *groupMigration) askToIgnoreSnippets() {
 // assignAddresses gives each class its IP addresses. It takes them from --class-address if given, otherwise from the controller's
 // Service, and uses a placeholder as a last resort.
 func (g *groupMigration) assignAddresses() error {
-	for _, pair := range g.ClassAddresses {
+	for _, pair := range g.ClassAddresses { // the values of --class-address, such as "public=192.0.2.10"
 		name, text, _ := strings.Cut(pair, "=")
 		at := slices.IndexFunc(g.parts, func(part *migration) bool { return part.class.Name == name })
 		address, err := netip.ParseAddr(text)
@@ -272,7 +273,8 @@ func (g *groupMigration) mergeReport(part *migration) {
 		if at < 0 {
 			merged.Ingresses = append(merged.Ingresses, ing)
 		} else if !part.headgateServes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
-			// Two controllers serve this Ingress today. Keep the verdict for the controller whose class will no longer serve it.
+			// Two controllers serve this Ingress today, but headgate gives it only one class. Show the verdict of the controller whose class does
+			// not get it.
 			merged.Ingresses[at] = ing
 		}
 	}
@@ -361,8 +363,8 @@ func (m *migration) setClass() {
 	class.DefaultCertificate = m.controller.flag("default-ssl-certificate")
 }
 
-// restrictClass turns the source ranges of the controller's Service into an EdgePolicy for its class. The key block.cidrs is no
-// alternative, because it applies to all classes. reason becomes the beginning of the finding's message.
+// restrictClass turns the source ranges of the controller's Service into an EdgePolicy for its class. The key block.cidrs cannot be used
+// for that, because it applies to all classes. reason becomes the beginning of the finding's message.
 func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 	// The policy goes into headgate's own namespace, which is the namespace of its Lease.
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-source-ranges"}

@@ -87,7 +87,7 @@ func (w *workload) asController(ref Ref) *controller {
 func commandLine(c corev1.Container) []string {
 	var words []string
 	for _, word := range slices.Concat(c.Command, c.Args) {
-		// Only a shell script has the binary's name followed by a space. Keep all other words as they are.
+		// Only a shell script has the binary's name followed by a space. Keep flags and all other words as they are.
 		if strings.HasPrefix(word, "-") || !strings.Contains(word, controllerBinary+" ") {
 			words = append(words, word)
 			continue
@@ -144,7 +144,8 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-		// A manifest may have "--name value" in one argument. Cut off the value, which may be secret, because the report prints flag names.
+		// A manifest may have "--name value" in one argument, so that name still includes the value. Cut the value off, because it may be a
+		// secret, and the report prints the names of flags.
 		name, _, _ = strings.Cut(name, " ")
 		definition, isKnown := known[name]
 		if !hasValue {

@@ -22,11 +22,12 @@ import (
 // comparison finds the cases in which headgate serves an Ingress differently from ingress-nginx. These Ingresses are valid for
 // headgate, so its usual validation does not report them.
 type comparison struct {
-	// migration has the input objects, the ingress-nginx controller that is replaced, and headgate's new configuration (effective).
+	// migration has the input objects, the ingress-nginx controller that is replaced, and, in the field effective, headgate's new
+	// configuration.
 	*migration
 	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
 	builtHosts map[string]model.Host
-	paths      map[hostAndPath]bool // the set of all rules
+	paths      map[hostAndPath]bool // the host and path of every rule of every Ingress
 	// snippetIngressesByHost has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	snippetIngressesByHost map[string][]snapshot.Key
 	slicesByService        map[snapshot.Key][]*snapshot.EndpointSlice
@@ -147,7 +148,7 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for host, path := range ingressPaths(ing) {
 		exact := path.PathType != nil && *path.PathType == networkingv1.PathTypeExact
 		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
-		// nginx redirects /a to the path /a/, unless the host uses regular expressions or has a rule for /a.
+		// ingress-nginx redirects a request for /a to a rule's path /a/, unless the host uses regular expressions or has a rule for /a.
 		isDirectory := hasTrailingSlash && withoutSlash != ""
 		hasRuleWithoutSlash := c.paths[hostAndPath{host, withoutSlash}]
 		rewritesToItself := path.Path != "" && path.Path == c.annotation(ing, "rewrite-target")
@@ -172,7 +173,8 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
 		builtHost, built := c.builtHosts[host]
-		// headgate passes a wildcard host's certificate on within a namespace. A host that is left without one is in another namespace.
+		// In ingress-nginx, a host without a certificate uses that of its wildcard host. headgate does the same, but only within one namespace.
+		// So if a host is left without TLS although its wildcard host has TLS, the two are in different namespaces.
 		lacksTLS := built && !builtHost.TLS && builtHost.Certificate == ""
 		wildcardHasTLS := c.builtHosts["*."+parentDomain].TLS
 		if lacksTLS && wildcardHasTLS {
@@ -180,6 +182,7 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
 					"copy the Secret into this one, and add spec.tls", host, parentDomain))
 		}
+		// In ingress-nginx, the server-snippet of one Ingress applies to the whole host, including the paths of other Ingresses.
 		hasOwnSnippet := slices.Contains(c.snippetIngressesByHost[host], ing.Key)
 		if !hasOwnSnippet {
 			for _, other := range c.snippetIngressesByHost[host] {
@@ -234,8 +237,8 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 	for _, backend := range ingressBackends(ing) {
 		key := snapshot.Key{Namespace: ing.Namespace, Name: backend.Name}
 		service, exists := c.input.objects["Service"][key].(*snapshot.Service)
-		// If the input comes from files, a missing Service may still exist, because Helm charts create Services. Check its network policies
-		// anyway.
+		// Report the network policies that would keep the edge hosts from the Service's pods. If the input comes from files, do that even for a
+		// missing Service, because a Helm chart may create it.
 		if exists || !c.input.fromCluster {
 			port := netpol.Port{Number: backend.Port.Number, Name: backend.Port.Name}
 			findings = append(findings, c.input.networkPolicies.Review(key, port)...)

@@ -105,6 +105,7 @@ func (m *migration) findExposure() exposure {
 	if len(exposed) > 0 {
 		e = exposure{service: exposed[0], otherServices: exposed[1:], addresses: externalAddresses(exposed[0])}
 	}
+	// If no address is known yet, take the addresses of the first served Ingress that has any.
 	for _, ing := range m.objects.Ingresses {
 		if len(e.addresses) == 0 && m.controllerServes(ing) {
 			for _, entry := range ing.StatusAddresses { // the addresses in the Ingress's status
@@ -222,8 +223,8 @@ func (m *migration) hidesClientIPs() bool {
 	return !m.controller.pod.Spec.HostNetwork && !m.trustsProxy()
 }
 
-// setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list in
-// ingressDefaults would not be enough, because an Ingress could override it with an annotation.
+// setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list under the key
+// ingressDefaults of headgate.yaml would not be enough, because an Ingress could override it with an annotation.
 func (m *migration) setSourceRanges() {
 	if !m.exposure.isLoadBalancer() {
 		return
@@ -239,7 +240,8 @@ func (m *migration) setSourceRanges() {
 		return
 	}
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
-	// If the ranges are those of a CDN, headgate would compare them with the client IPs that the CDN reports, and block everybody.
+	// If the controller trusts a proxy in front, such as a CDN, the ranges are the addresses of that proxy. headgate would compare the ranges
+	// with the client IPs that the proxy reports, and would block everybody.
 	if m.trustsProxy() {
 		m.addFinding(Different, m.exposure.subject(), messagePrefix+"these are proxies that name other clients, so headgate.yaml cannot say it: "+
 			"restrict the edge hosts to these networks in their firewall before you start headgate")
@@ -328,7 +330,7 @@ func (m *migration) reviewExposure() {
 		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; "+
 			"headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
 	}
-	// The PROXY protocol is inherited from the ConfigMap, and the user has not yet decided about it in headgate.yaml.
+	// The ConfigMap turns on the PROXY protocol. Ask the user whether to keep it, unless headgate.yaml sets that key explicitly.
 	if m.effective.Listeners.ProxyProtocol && !slices.Contains(m.file.Written, "listeners.proxyProtocol") {
 		m.askForKey("listeners.proxyProtocol", Different, "use-proxy-protocol",
 			"headgate expects the PROXY protocol, too, and refuses clients that connect directly; "+
@@ -346,8 +348,8 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	if configMap == nil {
 		return
 	}
-	// Both ConfigMaps have the same format, so the reader of tcp-services finds the backends of either.
-	// It passes the parsed ConfigMap to the callback as a Claim, which has one stream for each forwarded port.
+	// Parse the entries to find their Services. The callback receives them as a Claim, which has one stream for each forwarded port. Both
+	// ConfigMaps have the same format, so udp-services can also be given to the reader as its TCP ConfigMap.
 	reader := services.PortMaps{TCP: key}.NewReader()
 	reader.Read(m.objects, func(_ claim.Key, entries *claim.Claim) {
 		for _, stream := range entries.Streams {

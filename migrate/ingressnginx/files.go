@@ -34,9 +34,9 @@ func product() framework.Product {
 // AddFiles adds to the migration's input the objects that Kustomize, Flux and Argo CD would deploy from the given files. It returns
 // the Helm releases of ingress-nginx that it has found, which the caller can pass to AddReleases.
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
-	files.KeepVariables = true // without Flux, ${NAME} may be a variable of nginx
+	files.KeepVariables = true // unless the input uses Flux, an undefined ${NAME} stays as it is, because it may be a variable of nginx
 	files.ReportAllSyntaxErrors = true
-	frameworkInput := framework.NewInput([]framework.Product{product()})
+	frameworkInput := framework.NewInput([]framework.Product{product()}) // collects the Helm releases, and findings about the files
 	// Read replaces variables such as ${DOMAIN} with placeholders, and returns the replacer that undoes this.
 	in.variableRestorer = files.Read(frameworkInput)
 	files.InlineValues(frameworkInput) // merges referenced Helm values into their releases
@@ -44,7 +44,7 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 		in.addDocument(document)
 	}
 	if len(in.controllers) == 0 {
-		// No manifest defines a controller, so try the Helm values files that no release references.
+		// No manifest defines a controller. Look for one in the Helm values files that no release references.
 		files.AddUnreferencedValues(frameworkInput, []framework.Product{product()})
 	}
 	in.findings = append(in.findings, frameworkInput.Findings...)
@@ -62,8 +62,9 @@ func (in *Input) addDocument(document gitops.Document) {
 	if document.UnreliableReason != "" && affectsRouting {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.UnreliableReason})
 	}
-	for i := range in.parseErrors[ref] { // the errors that were found in the object
-		// In a generated document, such as Kustomize's output, an error's line number matches no file. Point to the document's source instead.
+	// If the document was generated (Built), for example by Kustomize, the line numbers of its errors match no file. Make each error point to
+	// the document's source instead.
+	for i := range in.parseErrors[ref] {
 		if document.Built {
 			in.parseErrors[ref][i].Origin = document.Origin
 		}
@@ -82,7 +83,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 		if slices.ContainsFunc(knownControllers, isSameController) {
 			continue
 		}
-		source := release.Values.Object()
+		source := release.Values.Object() // the object or file that holds the Helm values
 		in.findings = append(in.findings, Finding{Level: Alike, Subject: source.String(),
 			Message: "the controller's flags, ConfigMaps and Services are derived from these values; --kubeconfig reads the real ones"})
 		for _, f := range release.Unread { // fields whose effect on the values is unknown, such as an unresolved valuesFrom
@@ -106,7 +107,7 @@ func (in *Input) restoreVariables(r *Report) (*Report, error) {
 	restore := cmp.Or(in.variableRestorer, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
 	r.Config = []byte(restore(string(r.Config)))
 	r.RBACYAML = []byte(restore(string(r.RBACYAML)))
-	// To reach every other text of the report at once, replace in its JSON form.
+	// To restore the variables in all other texts of the report at once, encode the report as JSON, replace there, and decode it again.
 	if text := report.CompactJSON(r); restore(text) != text {
 		// Decoding into the same report keeps the fields that its JSON form lacks.
 		if err := json.Unmarshal([]byte(restore(text)), r); err != nil {

@@ -84,7 +84,8 @@ func (m *migration) reviewFlags() {
 		case differsButIsOff: // For example, --disable-catch-all=false causes no difference.
 			continue
 		}
-		definition.isBool = false // group by note and level only
+		// definition is a copy that serves as the map key. Clear isBool, so that boolean and other flags with the same note are grouped.
+		definition.isBool = false
 		if flagNamesByNote[definition] == nil {
 			notesInOrder = append(notesInOrder, definition)
 		}

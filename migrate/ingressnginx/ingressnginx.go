@@ -79,7 +79,8 @@ type migration struct {
 	class *config.IngressClass
 	// built holds the routes and problems that headgate would compute from the objects.
 	built *compose.Result
-	// file is the generated headgate.yaml. effective also has the settings from the ingress-nginx ConfigMap that file does not override.
+	// file is the generated headgate.yaml. effective is the configuration that headgate would run with: the settings of file, plus those of
+	// the ingress-nginx ConfigMap that file does not override.
 	file      settings.File
 	effective config.Config
 	// accountName is the name of headgate's ServiceAccount.
@@ -120,6 +121,7 @@ func newMigration(in *Input, objects *snapshot.Snapshot, oldController *controll
 func (m *migration) review() {
 	m.reviewFlags()
 	m.reviewPod()
+	// The review of the Ingresses checks whether network policies admit the edge hosts, whose addresses are in Gossip.Peers.
 	m.input.networkPolicies.SetEdgeHosts(m.file.Gossip.Peers)
 	m.evaluateIngresses()
 	m.reviewExposure()

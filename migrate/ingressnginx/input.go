@@ -23,8 +23,9 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// ListedKinds returns the Kubernetes kinds that the migration lists when it reads a cluster. ConfigMaps and non-TLS Secrets are not
-// listed: the caller fetches only those that MissingReferences returns. IfUnreadable tells the user the consequence if listing fails.
+// ListedKinds returns the Kubernetes kinds that the migration lists when it reads a cluster. ConfigMaps and non-TLS Secrets are not listed:
+// the caller fetches only those that MissingReferences returns. The text in IfUnreadable tells the user what the report lacks if a kind
+// cannot be listed.
 func ListedKinds() []framework.Kind {
 	const controllersNotFound = "controllers of this kind are not found"
 	certificates := framework.SecretKind()
@@ -65,6 +66,7 @@ type Ref struct {
 
 func (r Ref) String() string { return r.Kind + " " + r.Key.String() }
 
+// compare orders references by namespace and name, and then by kind. r.Compare is the method of the embedded Key.
 func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.Kind, o.Kind)) }
 
 // Input collects the Kubernetes objects of an ingress-nginx installation from files and from a cluster. If two objects have the same
@@ -108,6 +110,7 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 
 // addRaw adds an object of a file, and reports whether it is new and of a kind that the migration reads.
 func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
+	// in.networkPolicies gets every object, and picks out the network policies, Services and workloads.
 	in.networkPolicies.Add(raw.Key.Namespace, raw.JSON)
 	if slices.Contains([]string{"IngressClass", "Namespace", "ValidatingWebhookConfiguration"}, raw.Kind) { // cluster-scoped kinds
 		raw.Key.Namespace = ""
@@ -116,7 +119,7 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	if !isRelevantKind(raw) || in.recordAndCheckDuplicate(ref, raw) {
 		return ref, false
 	}
-	// Warnings are ignored. An object with errors is only recorded as faulty.
+	// Parse the object, and ignore mere warnings. If it has errors, record only those errors, and not the object.
 	object, faults := raw.Read()
 	faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning })
 	if len(faults) > 0 {
@@ -128,12 +131,12 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	return ref, true
 }
 
-// recordAndCheckDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests
-// differ, it adds a finding. The first one wins, but it may be only a Kustomize patch, in which case the real object would be ignored.
+// recordAndCheckDuplicate records a manifest, and reports whether the files have already defined the same object. The first manifest wins.
+// If the two differ, it adds a finding, because the first may be only a Kustomize patch, and the real object would be ignored.
 func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 	first, found := in.firstManifests[ref]
 	if !found {
-		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document
+		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // only the fields that are needed below
 	} else if !bytes.Equal(first.JSON, raw.JSON) {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: raw.Origin,
 			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it",
@@ -147,12 +150,12 @@ func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 func isRelevantKind(raw manifests.Raw) bool {
 	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
-		// The policies of Calico and Cilium go only to in.networkPolicies. Everything else here identifies an object without its API
-		// group, and would confuse Calico's NetworkPolicy with the standard one.
+		// Skip the network policies of Calico and Cilium, which only in.networkPolicies needs. A Ref has no API group, so it would confuse
+		// Calico's NetworkPolicy with the standard one.
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			return false
 		}
-		// "extensions" is the obsolete group of Ingresses and Deployments.
+		// An apiVersion without a group, such as "v1", is always accepted. "extensions" is the obsolete group of Ingresses and Deployments.
 		groupMatches := !hasGroup || group == k.Group || group == "extensions"
 		return k.Kind == raw.Kind && groupMatches
 	})
@@ -174,7 +177,7 @@ func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) err
 		if err := json.Unmarshal(content, apiObject); err != nil {
 			return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
 		}
-		object, _ = kind.Trim(apiObject) // skip an unusable object, as the daemon does
+		object, _ = kind.Trim(apiObject) // converts to the daemon's form; an unusable object gives nil, and is skipped
 	}
 	if err := in.add(ref, object, content); err != nil {
 		return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
@@ -188,8 +191,8 @@ func (in *Input) AddUnreadable(k framework.Kind, finding Finding) {
 	in.findings = append(in.findings, finding)
 }
 
-// add stores object, the trimmed form that the headgate daemon works with, unless it is nil. It also decodes from the full JSON in
-// content the details that only the migration needs.
+// add stores an object. object is the trimmed form that the headgate daemon works with, or nil if there is none. content is the full JSON,
+// from which add decodes the details that only the migration needs.
 func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 	in.seen[ref] = true
 	if object != nil {
@@ -200,7 +203,8 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 	}
 	switch ref.Kind {
 	case "Ingress":
-		// Keep the UID. It shows that the Ingress already exists in a cluster, so it will not be assigned the default IngressClass.
+		// Keep the UID, even from a file. It shows that the Ingress already exists in a cluster, so the API server will not assign it the default
+		// IngressClass.
 		return decode(ref, content, func(o *metav1.PartialObjectMetadata) {
 			if object != nil {
 				object.Metadata().UID = string(o.UID)
@@ -252,13 +256,14 @@ func (in *Input) MissingReferences(o Options) ([]Ref, error) {
 		return nil, err
 	}
 	var all []Ref
-	for _, old := range controllers {
-		all = append(all, in.missingReferencesOf(old)...)
+	for _, oldController := range controllers {
+		all = append(all, in.missingReferencesOf(oldController)...)
 	}
 	slices.SortFunc(all, Ref.compare)
 	return slices.Compact(all), nil
 }
 
+// missingReferencesOf lists the missing objects for one ingress-nginx controller, old.
 func (in *Input) missingReferencesOf(old *controller) []Ref {
 	m := &migration{input: in, objects: in.snapshot(), controller: old} // only used to read the controller's flags and ConfigMap
 	wanted := map[Ref]bool{}

@@ -10,11 +10,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// installation describes the ingress-nginx controller in the form that the migrations from all products share. Its main result is
-// whether the controller is reachable from outside the cluster.
+// installation describes the ingress-nginx controller in the form that the migrations from all products share. The most important field of
+// the result is Exposure, which says whether the controller is reachable from outside the cluster.
 //
-// It lists no global access checks or certificate issuers, because they need no conversion. headgate reads the controller's ConfigMap
-// and serves its ingress class, so they keep applying, even to Ingresses that are added later.
+// The result lists no global access checks or certificate issuers, because they need no conversion. headgate reads the controller's
+// ConfigMap and serves its ingress class, so they keep applying, even to Ingresses that are added later.
 func (m *migration) installation() *framework.Installation {
 	// ExposureOf needs the controller's Services and its pod template as generic objects. Their origin is only used in messages.
 	const noOrigin = ""
@@ -45,14 +45,15 @@ func (m *migration) blockClientsIfPrivate() {
 			m.blockClass()
 			return
 		}
-		// Write the key into headgate.yaml, and add a finding that stays until the user overrides that key with --set.
+		// Write the key into headgate.yaml. askForKey adds a finding of the level NotServed to the report, which stays until the user overrides
+		// the key with --set.
 		explanation := "all networks, because " + m.controller.String() + " is private"
 		m.setKey(key, explanation, "0.0.0.0/0", "::/0")
 		m.askForKey(key, NotServed, m.controller.String(),
 			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
 				"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
 				"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
-	case framework.Internal:
+	case framework.Internal: // a cloud's internal load balancer
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
 	case framework.Public: // nothing to protect
 	}

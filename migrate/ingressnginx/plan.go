@@ -17,8 +17,8 @@ import (
 
 type jsonObject = map[string]any
 
-// addStep appends a step to the migration plan. Unless rollback is empty, it is prepended to the rollback plan (Rollback), which undoes
-// the steps in reverse order.
+// addStep appends the step forward to the migration plan. rollback is the step that undoes it, or an empty Step if there is nothing to
+// undo. It goes to the front of the rollback plan, which undoes the steps in reverse order.
 func (m *migration) addStep(forward, rollback Step) {
 	m.report.Plan = append(m.report.Plan, forward)
 	if rollback.Text != "" {
@@ -32,8 +32,8 @@ func (m *migration) addStep(forward, rollback Step) {
 func (m *migration) buildPlan() {
 	m.planManualChanges()
 	m.planSideBySide(m.compareCommand())
-	// headgate must take over writing the Ingress status before the Service loses its address. Otherwise ingress-nginx would write an
-	// empty status, and external-dns would delete the DNS records.
+	// headgate must take over writing the Ingress status before the controller's Service loses its address. Otherwise ingress-nginx would
+	// write an empty status, and external-dns would delete the DNS records.
 	if m.controller.flagEnabled("update-status") {
 		m.addStep(m.statusSteps())
 	}
@@ -64,7 +64,8 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		}
 		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
 	}
-	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 { // there are, or may be, several edge hosts
+	// There are several edge hosts if Gossip.Peers lists them. Without a VIP, the user has yet to list them, so there may be several.
+	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."
 	}
@@ -167,7 +168,7 @@ func (m *migration) planClientCutover() {
 	case hasChosenTakeover:
 		const noPreface = ""
 		m.planAddressTakeover(noPreface)
-	default:
+	default: // the user has not chosen, so describe both ways
 		m.planDNSChange()
 		m.planAddressTakeover("Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressSettingName() +
 			", and restart headgate-vip and headgate. ")
@@ -219,13 +220,14 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	clearIfSet("loadBalancerClass", s.Spec.LoadBalancerClass)
 	clearIfSet("loadBalancerSourceRanges", s.Spec.LoadBalancerSourceRanges)
 	clearIfSet("allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts)
-	// A Service can request a specific address in its spec, or by an annotation of MetalLB, Cilium or kube-vip.
+	// When the address is restored, the Service must request it explicitly, or it might get a different one. The Service may already do so, in
+	// its spec or by an annotation of MetalLB, Cilium or kube-vip.
 	requestsAddress := s.Spec.LoadBalancerIP != "" || pinnedAddresses(s) != ""
 	assigned := s.Status.LoadBalancer.Ingress
 	if !requestsAddress && len(assigned) == 1 {
-		restore["loadBalancerIP"] = assigned[0].IP // otherwise the Service might get a different address
+		restore["loadBalancerIP"] = assigned[0].IP
 	}
-	if s.Spec.Type == "" {
+	if s.Spec.Type == "" { // a manifest may omit the type
 		restore["type"] = corev1.ServiceTypeClusterIP
 	}
 	return release, restore
@@ -248,8 +250,9 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 	rollback = Step{
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
-	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
-	// commandLine joins Command and Args, and splits any script in them into words. So a different number of elements reveals a script.
+	// Add commands that append the flag to the container's arguments. That works only if the container has plain arguments, and not a shell
+	// script that starts the controller. commandLine joins Command and Args, and splits any script in them into words. So if it returns more
+	// or fewer elements than those two have, there is a script.
 	container := m.controller.container()
 	usesShellScript := len(commandLine(*container)) != len(container.Command)+len(container.Args)
 	if len(container.Args) > 0 && !usesShellScript {
@@ -257,7 +260,8 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 			path := fmt.Sprintf("/spec/template/spec/containers/%d/args/-", m.controller.containerIndex)
 			return []string{m.workloadPatchCommand("json", []any{jsonObject{"op": "add", "path": path, "value": arg}})}
 		}
-		forward.Lines, rollback.Lines = appendArg("--update-status=false"), appendArg("--update-status=true") // the last flag wins
+		// The rollback appends the flag again instead of removing it, because the last occurrence of a flag wins.
+		forward.Lines, rollback.Lines = appendArg("--update-status=false"), appendArg("--update-status=true")
 	}
 	return forward, rollback
 }
@@ -288,9 +292,10 @@ func (m *migration) planRemoval() {
 	}
 	start.Lines = append(start.Lines,
 		report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))
-	if ignore := m.webhookPatches(admissionregistrationv1.Ignore); len(ignore) > 0 {
+	// While ingress-nginx is stopped, its admission webhook would reject every change of an Ingress, unless its failurePolicy is Ignore.
+	if ignorePatches := m.webhookPatches(admissionregistrationv1.Ignore); len(ignorePatches) > 0 {
 		stop.Text += " Disarm its webhook first, which would refuse every change of an Ingress."
-		stop.Lines = slices.Concat(ignore, stop.Lines)
+		stop.Lines = slices.Concat(ignorePatches, stop.Lines)
 		start.Lines = append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
 	}
 	m.addStep(stop, start)
@@ -333,6 +338,7 @@ func (m *migration) objectsToKeep() []string {
 			all = append(all, "IngressClass "+class.Name)
 		}
 	}
+	// The generated configuration names the ConfigMaps. If several controllers are migrated, this one's are in its class, m.class.
 	names := m.file.Compat.IngressNginx
 	certificate := m.defaultCertificate()
 	if m.class != nil {

@@ -41,7 +41,8 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 	if m.controller.flagEnabled("watch-ingress-without-class") {
 		return true
 	}
-	// An Ingress without a UID has not been applied to a cluster yet. When it is, the API server will assign it the default class.
+	// The Ingress names no class. If it has no UID, it comes from a file and has not been applied to a cluster yet. The API server will then
+	// assign it the default class, so it counts as served if that class belongs to the controller.
 	isOwnDefaultClass := func(c *snapshot.IngressClass) bool { return c.Default && m.ownsClass(c) }
 	return ing.UID == "" && slices.ContainsFunc(m.objects.IngressClasses, isOwnDefaultClass)
 }
@@ -81,8 +82,10 @@ func (m *migration) addIngressClassIfMissing() {
 	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
-// setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx. setKey takes the key,
-// then its origin (a text that tells the user where the value comes from), and then the values. It returns false for an invalid value.
+// setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx.
+//
+// Each call of m.setKey writes one key of headgate.yaml. Its arguments are the key, a text that tells the user where the value comes from,
+// and the values. It returns false if a value is invalid.
 func (m *migration) setClassNames() {
 	names := []string{m.controller.flag("controller-class")}
 	origin := "--controller-class"
@@ -95,8 +98,8 @@ func (m *migration) setClassNames() {
 	if len(names) == 1 && names[0] == defaultController && m.controller.class() == defaultClass {
 		m.setKey("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
 	} else {
-		// headgate's own default controller name should keep working too. But if the cluster has further ingress-nginx controllers, each
-		// may be migrated to separate edge hosts, and all of those would then serve that name.
+		// Keep headgate's own default controller name too, which m.file.ControllerNames still holds. Skip that if the cluster has several
+		// ingress-nginx controllers: each may be migrated to its own edge hosts, and all those hosts would then serve the same name.
 		if len(m.input.controllers) == 1 {
 			names = append(names, m.file.ControllerNames...)
 			origin += ", beside headgate's own name"
@@ -109,8 +112,8 @@ func (m *migration) setClassNames() {
 	}
 }
 
-// setNamespaces limits headgate to the namespaces that the controller watches. If the controller is limited but its namespaces cannot
-// be determined, it uses the controller's own namespace, because an empty list would mean all namespaces.
+// setNamespaces limits headgate to the namespaces that the controller watches. If the controller watches only some namespaces, but their
+// names cannot be determined, headgate is limited to the controller's own namespace. An empty list would mean all namespaces.
 func (m *migration) setNamespaces() {
 	if watchedNamespace := m.controller.flag("watch-namespace"); watchedNamespace != "" {
 		wasSet := m.setKey("namespaces", "--watch-namespace", watchedNamespace)

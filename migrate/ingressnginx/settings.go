@@ -24,8 +24,10 @@ func (m *migration) configure() error {
 }
 
 // deriveKeys sets the configuration keys that follow from the controller's flags, ConfigMap and Service. If several controllers are
-// migrated together, some settings go into this controller's entry of ingressClasses (m.class) instead.
+// migrated together, each gets an entry in the list ingressClasses of headgate.yaml, and some settings go into that entry instead. m.class
+// is this controller's entry. It is nil if only one controller is migrated.
 func (m *migration) deriveKeys() {
+	// setKey takes a key of headgate.yaml, a text that tells the user where the value comes from, and the value.
 	m.setKey("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	m.setNamespaces()
 	if m.class != nil {
@@ -33,6 +35,7 @@ func (m *migration) deriveKeys() {
 	} else {
 		m.setClassNames()
 	}
+	// Each of these flags is copied into one key.
 	for _, mapping := range []struct{ flag, key string }{
 		{"annotations-prefix", "annotationsPrefix"},
 		{"configmap", "compat.ingressNginx.configMap"},
@@ -75,8 +78,9 @@ func (m *migration) setKey(key, origin string, values ...string) bool {
 
 // overrideConfigMap sets the keys for which headgate would behave wrongly if it simply followed the ingress-nginx ConfigMap.
 func (m *migration) overrideConfigMap() {
-	const snippetsOffSince = 9 // ingress-nginx 1.9 turned snippets off by default
-	if m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.minorVersionAtLeast(snippetsOffSince) {
+	const snippetsOffSinceMinor = 9 // ingress-nginx 1.9 turned snippets off by default
+	// If the ConfigMap does not mention snippets, ingress-nginx's default applies, which depends on its version.
+	if m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.minorVersionAtLeast(snippetsOffSinceMinor) {
 		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
 			string(config.IgnoreSnippets))
 	}
@@ -86,10 +90,12 @@ func (m *migration) overrideConfigMap() {
 	}
 }
 
-// setSharedConfigMaps allows headgate to read the ConfigMaps that ingress-nginx reads across namespaces today.
+// setSharedConfigMaps fills the key sharedConfigMaps, so that headgate may read the ConfigMaps that ingress-nginx reads from other
+// namespaces today.
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
-	// The global header ConfigMaps need an entry if they are outside the watched namespaces. An empty list means all namespaces.
+	// Two keys of the controller's ConfigMap name further ConfigMaps with headers. Those need an entry if they are outside the watched
+	// namespaces. If m.file.Namespaces is empty, all namespaces are watched.
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
 		name, ok := config.ParseKey(m.configMapValue(key))
 		if ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
@@ -126,7 +132,7 @@ func sortedUnique(texts []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(texts)))
 }
 
-// setStatus turns headgate's updates of the Ingress status off at first.
+// setStatus turns off headgate's updates of the Ingress status, because ingress-nginx keeps writing the status during the migration.
 func (m *migration) setStatus() {
 	origin := "ingress-nginx writes the status of the Ingresses; the plan says when to turn this on"
 	if !m.controller.flagEnabled("update-status") {
@@ -153,8 +159,8 @@ func (m *migration) makeLeaseAndAccountUnique() {
 		m.file.Status.LeaseName+suffix)
 }
 
-// setPublishAddresses chooses the addresses that headgate writes into the Ingress status. It does not use the address of the
-// controller's Service, which disappears with ingress-nginx unless the user makes it a VIP.
+// setPublishAddresses chooses the addresses that headgate writes into the Ingress status, unless the user has set them. It does not use the
+// address of the controller's Service. That address disappears with ingress-nginx, unless the user makes it a VIP.
 func (m *migration) setPublishAddresses() {
 	if len(m.file.Publish.Addresses) > 0 {
 		return

@@ -16,12 +16,13 @@ import (
 	"headgate/sync/assemble/routing"
 )
 
-// evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a
-// verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
+// evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a verdict in
+// the report: Alike if headgate serves it as ingress-nginx does, Different if the user must review a change, or NotServed.
 //
-// m is the migration of one ingress-nginx controller. m.objects holds the Kubernetes objects, and m.file is the generated headgate.yaml.
-// A verdict follows from the findings of an Ingress, which are the entries of the report. Most findings come from the problems that the
-// daemon would report. For example, an invalid path becomes a finding with the level NotServed.
+// The verdict follows from the findings of the Ingress, which are its entries in the report, each with one of these three levels. Most
+// findings come from the problems that the daemon would report. For example, an invalid path becomes a NotServed finding.
+//
+// m.objects holds the Kubernetes objects, and m.file is the generated headgate.yaml.
 func (m *migration) evaluateIngresses() {
 	result := m.buildRoutes()
 	problems := m.problemsByObject(result.Problems)
@@ -42,7 +43,7 @@ func (m *migration) evaluateIngresses() {
 	m.reviewSettings(problems)
 	m.reviewDefaultBackend(relevantIngresses)
 	m.countAnnotations(relevantIngresses)
-	// Apply the user's --accept options before counting the verdicts.
+	// Apply the user's --accept options, which declare differences harmless, before counting the verdicts.
 	m.Accepted.ApplyToRoutes(m.report.Ingresses)
 	m.report.Summary = report.Summarize(m.report.Ingresses)
 	m.report.Summary.Others = len(m.objects.Ingresses) - len(relevantIngresses)
@@ -91,7 +92,7 @@ func (m *migration) defaultCertificate() string {
 	return m.file.DefaultCertificate
 }
 
-// configMaps returns this controller's ConfigMaps that headgate.yaml references.
+// configMaps returns the controller's ConfigMaps that the generated headgate.yaml references.
 func (m *migration) configMaps() []snapshot.Key {
 	if m.class != nil {
 		onlyThisClass := config.Config{IngressClasses: []config.IngressClass{*m.class}}
@@ -114,13 +115,15 @@ func (m *migration) buildRoutes() *compose.Result {
 			return !slices.Contains(namespaces, o.Namespace)
 		})
 	}
-	// The effective configuration is headgate.yaml combined with the ingress-nginx ConfigMap. A class may have its own variant.
+	// The effective configuration is headgate.yaml combined with the ingress-nginx ConfigMap. If the controller's class has a ConfigMap of its
+	// own, OfClass holds the result for that class.
 	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil) // without last good values, and without a test by nginx
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]
 	}
 	options := routing.BuildOptions(applied.Config)
+	// In these options, Firewall means ModSecurity. Assume that its module and the OWASP core rules are installed.
 	options.Firewall.HasModule = true
 	options.Firewall.HasCoreRules = true
 	options.Firewall.Block = m.effective.ModSecurity.Block
@@ -150,11 +153,11 @@ func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]pr
 	for _, p := range problems[Ref{"Ingress", ing.Key}] {
 		f := m.problemToFinding(p)
 		// If the problem concerns a Secret in another namespace, suggest the commands that copy the Secret.
-		at := slices.IndexFunc(references, func(r reference) bool {
+		secretIndex := slices.IndexFunc(references, func(r reference) bool {
 			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.fullAnnotationName(r.annotation))
 		})
-		if at >= 0 {
-			f.Lines = m.copySecretCommands(ing, references[at])
+		if secretIndex >= 0 {
+			f.Lines = m.copySecretCommands(ing, references[secretIndex])
 		}
 		findings = append(findings, f)
 	}
@@ -186,7 +189,8 @@ func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []str
 // problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
 // gets the level Alike, because the migration changes nothing about it.
 func (m *migration) problemToFinding(p problem.Problem) Finding {
-	// A referenced object was not found. If the input does not contain it at all, the migration is not to blame.
+	// p.Missing names a referenced object that was not found. If the input does not contain that object at all, the migration has not caused
+	// the problem.
 	isAboutReference := p.Reason == problem.BackendNotFound || p.Reason == problem.SecretNotFound || p.Reason == problem.InvalidConfigMap
 	missing := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
 	if isAboutReference && !p.Missing.IsZero() && !m.input.seen[missing] {
@@ -212,6 +216,7 @@ func (m *migration) alsoAffectsIngressNginx(p problem.Problem) bool {
 		return true
 	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
 		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
+		// These warnings describe the same behaviour in both products, unless they concern the annotation ssl-passthrough.
 		isAboutPassthrough := p.Field == annotations.Field(m.fullAnnotationName("ssl-passthrough"))
 		return p.Warning && !isAboutPassthrough
 	default:
@@ -291,8 +296,8 @@ func (m *migration) reviewConfigMapProblem(configMap Ref, p problem.Problem) {
 		f.Level = Alike
 		f.Lines = nil
 	}
-	// The key references another ConfigMap, which the input lacks. problemToFinding rates a missing object as Alike, but a global
-	// setting needs the user's attention.
+	// The key references another ConfigMap, which the input lacks. problemToFinding rates a missing object as Alike. Raise that to Different,
+	// because this key affects all Ingresses.
 	if p.Reason == problem.InvalidConfigMap && f.Level == Alike {
 		f.Level = Different
 		f.Message = key + ": " + f.Message

@@ -39,7 +39,8 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ho
 	result := &hostAdapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
-	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress)
+	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress) // this host has an address of the old one
+	// If no case applies, this host replaces the host of the backup, and keeps its member name.
 	switch {
 	case opts.SameHost: // --same-host
 		if c.Gossip.Host == "" { // Without gossip.host, a member is named after its host.
@@ -49,12 +50,14 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ho
 		result.member = opts.Name
 		result.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
-		// Without a flag, the host name becomes the member name. If the backup is of edge1, a host called edge2 is its partner. But a
-		// host called edge1 replaces it, even if the old machine had another host name and was only named edge1 by gossip.host.
+		// Neither flag is given, so the host name becomes the member name. For example, the backup is of the member edge1. A host called edge2 is
+		// then its partner. A host called edge1 replaces it; that can happen here if the old machine had another host name, and was named edge1
+		// only by gossip.host.
 		result.member = host.Hostname
 		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
-		// Hosts that set gossip.host may all have the same host name, such as localhost, so that name proves nothing.
+		// The host name is that of the backup, but the addresses are not. Hosts that set gossip.host may all have the same host name, such as
+		// localhost, so this may be either the same member or another one.
 		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
 			"or else its own name with --name", archive.Member, archive.Member)
 	}
@@ -78,7 +81,7 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
 		}
 	})
-	// The member name differs from the host name, so it must be written into gossip.host.
+	// If the member name differs from the host name, it must be written into gossip.host. Add that key if the file lacks it.
 	if adapter.config.Gossip.Host == "" && adapter.member != adapter.hostname {
 		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
 		name := mappingValue(gossipSection, "host", yaml.ScalarNode)
@@ -101,7 +104,8 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 	return adapted.Bytes(), err
 }
 
-// walkScalars visits every scalar and every alias of one. The key has no indexes, as in "bgp.peers.source".
+// walkScalars visits every scalar, and every alias of a scalar. It passes visit the path of the node's key, without list indexes, as in
+// "bgp.peers.source".
 func walkScalars(node *yaml.Node, key string, visit func(key string, node *yaml.Node)) {
 	switch {
 	case node.Kind == yaml.MappingNode:
@@ -142,8 +146,9 @@ func (adapter *hostAdapter) valueFor(key, value string) string {
 		return adapter.interfaceFor(key, value)
 	case localAddressKey.MatchString(key):
 		adapted := adapter.addressFor(key, value)
+		// Two members must not share a router ID. If the ID is still the partner's, clear it, so that it is derived from this host's address.
 		if key == "bgp.routerID" && adapter.fromPartner && adapted == value {
-			return "" // two members must not share an ID, and an empty one is derived from the host's address
+			return ""
 		}
 		return adapted
 	case key == "gossip.members" || key == "gossip.peers":
@@ -189,7 +194,7 @@ func (adapter *hostAdapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
 	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
 	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
-	if at < 0 || adapter.isOwnAddress(old) {
+	if at < 0 || adapter.isOwnAddress(old) { // the old host did not have the address, or this host has it too
 		return value
 	}
 	subnet := oldPrefixes[at].Masked()
@@ -241,7 +246,7 @@ func (adapter *hostAdapter) interfaceFor(key, old string) string {
 		return adapter.options.Interface
 	case len(inSameSubnet) == 1:
 		return inSameSubnet[0].Name
-	// The backup knows nothing about the interface, or this host has one of that name.
+	// Keep the name if the backup knows nothing about the interface, or if this host also has an interface of that name.
 	case len(oldInterfaces) == 0 || slices.ContainsFunc(adapter.interfaces, hasOldName):
 		return old
 	case adapter.options.Interface != "":
@@ -260,9 +265,11 @@ func (adapter *hostAdapter) reviewGroup() {
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.
 		return !address.IsValid() || adapter.isOwnAddress(address) || slices.Contains(adapter.options.Addresses, address)
 	}
+	// The field Gossip.Peers holds the key gossip.members.
 	if members := adapter.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
 		adapter.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
 	}
+	// The BGP settings list hosts by member name, so they need a review only if that name has changed.
 	if adapter.member == adapter.archive.Member {
 		return
 	}

@@ -18,9 +18,10 @@ const savedPrefix = "before-restore-"
 // last, so that an interrupted restore does not start a new host with half of its files. Running the restore again completes it.
 func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	staged := map[string]string{} // the temporary names, by path
+	// Each file is deleted from staged once it is renamed, so files are only left over after an error.
 	defer func() {
 		for path, temporary := range staged {
-			// This cleanup follows an earlier error, which is the one to report.
+			// A failure to remove a file is ignored, because the earlier error is the one to report.
 			_ = p.tree.remove(filepath.Join(filepath.Dir(path), temporary))
 		}
 	}()
@@ -30,6 +31,7 @@ func (p *Plan) Apply(now time.Time) (saved string, err error) {
 	if saved, err = p.saveOldFiles(now); err != nil {
 		return "", fmt.Errorf("save the files that would be replaced: %w; no file was replaced", err)
 	}
+	// Carry out the steps, with the configuration last. A folder needs nothing more, because stageAll has created it.
 	isConfig := func(s Step) bool { return s.Entry.Path == p.configFile }
 	others := filter(p.Steps, func(s Step) bool { return !isConfig(s) })
 	for _, step := range append(others, filter(p.Steps, isConfig)...) {

@@ -26,7 +26,7 @@ const (
 	// indexName is the first file in the tar archive. The other files are stored under their absolute paths without the leading slash, so
 	// plain tar can extract them too.
 	indexName = "headgate-backup.json"
-	// format changes when an older release could no longer restore an archive correctly.
+	// format is the version of the archive's format. It must be raised whenever an older release could not restore an archive correctly.
 	format = 1
 	// MaxBytes limits the total size of the files, because restore validates the whole archive in memory.
 	MaxBytes = 1 << 30
@@ -63,7 +63,7 @@ const (
 	File Kind = "file"
 	// SystemFile is a file that the distribution may also provide, such as the bundle of CAs. An existing one stays.
 	SystemFile Kind = "systemFile"
-	// Log is created empty if it is missing, because nginx may not create files in the folder of logs.
+	// Log is a log file. It is created empty if it is missing, because nginx may lack the permission to create it.
 	Log Kind = "log"
 	// Folder is restored with its owner and mode.
 	Folder Kind = "folder"
@@ -185,7 +185,9 @@ func (a *Archive) validate() error {
 			allowedMode = folderModeBits
 		}
 		parentKind := kindByPath[filepath.Dir(e.Path)]
-		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent // /dev may appear as the parent of /dev/shm, and is then left alone.
+		// Nothing may be restored below /dev, /proc or /sys. A Parent is allowed, because /dev is the parent of /dev/shm, and a restore leaves an
+		// existing Parent unchanged.
+		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent
 		isFile := e.Kind == File || e.Kind == SystemFile || e.Kind == Log
 		switch {
 		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || writesKernelPath:
@@ -207,6 +209,7 @@ func (a *Archive) validate() error {
 	return nil
 }
 
+// readContents reads the rest of the tar archive into a.Entries. The archive must have the entries in the order of the index.
 func (a *Archive) readContents(in *tar.Reader) error {
 	for i := range a.Entries {
 		e := &a.Entries[i]

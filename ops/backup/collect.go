@@ -39,9 +39,10 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	if !c.hasEntry(s.ConfigFile) {
 		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
 	}
-	// A configuration under /usr would count as a file of the distribution, which a restore never overwrites. Make it an ordinary file.
+	// A file under /usr is added as a SystemFile, which a restore never overwrites. The configuration must be restored wherever it is, so make
+	// it an ordinary File.
 	c.setKind(s.ConfigFile, File)
-	if s.ConfigFile == config.DefaultFile {
+	if s.ConfigFile == config.DefaultFile { // the location that headgate's package uses
 		c.addPackagedFolders()
 	}
 	c.addIfExists(s.Config.StateDir)
@@ -54,6 +55,7 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
 		}
 	}
+	// The remaining steps look into the files that were added above, and add the files that those reference.
 	for _, kubeconfig := range s.Config.Kubeconfigs() {
 		c.addKubeconfigFiles(kubeconfig)
 	}
@@ -74,7 +76,7 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
 //
-// An entry's Kind says how it is restored. Besides a Folder, there are:
+// An entry's Kind says how it is restored. A Folder is created, and the other kinds are restored as follows:
 //   - A File is written with its content.
 //   - A SystemFile, such as the bundle of CAs, is written only if the distribution has not provided it.
 //   - A Parent is a folder above other entries, such as /etc. Only its owner and mode are saved.
@@ -151,7 +153,7 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 			c.addRequirement(path, named.Key)
 		case config.SearchPath:
 			c.requireSearchPath(path, named.Key)
-		default: // Collect adds stateDir itself, and runtimeDir does not outlive a reboot
+		default: // The other kinds need nothing here. Collect adds stateDir itself, and runtimeDir does not outlive a reboot.
 		}
 	}
 }
@@ -176,11 +178,11 @@ func (c *collector) addIfExists(path string) bool { return c.addAtDepth(path, 0)
 // addAtDepth is the recursive part of addIfExists. It returns false only for a missing path. Any other problem is recorded as a warning
 // or an error, and the result is true.
 func (c *collector) addAtDepth(path string, depth int) bool {
-	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent
-	if addedWithContent || isKernelPath(path) { // Kernel paths, such as /dev/stdout, need no backup.
+	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent // a Parent entry lacks the folder's content
+	if addedWithContent || isKernelPath(path) {                            // Kernel paths, such as /dev/stdout, need no backup.
 		return true
 	}
-	if !utf8.ValidString(path) { // the index is JSON, which cannot hold such a name
+	if !utf8.ValidString(path) { // the archive lists its files in JSON, which cannot hold such a name
 		c.warn("left out: the name %q is not UTF-8; rename the file", path)
 		return true
 	}
@@ -247,9 +249,9 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 	return e, nil, err
 }
 
-// open opens a path safely. A backup usually runs as root, so an unprivileged user's symbolic link could make it archive any file, such
-// as /etc/shadow. tree.open therefore refuses such links. But tools such as git-sync publish manifests through them. So outside stateDir,
-// open follows the link with the permissions of its owner, who could have read the target anyway.
+// open opens a path safely. A backup usually runs as root, so an unprivileged user's symbolic link could make it archive any file, such as
+// /etc/shadow. tree.open therefore refuses such a "foreign" link. However, tools such as git-sync publish manifests through such links. So
+// if the link is outside stateDir, open follows it with the permissions of the link's owner, who could have read the target anyway.
 func (c *collector) open(path string) (*os.File, error) {
 	file, err := c.tree.open(path)
 	link, isForeignLink := errors.AsType[*foreignLinkError](err)
@@ -261,7 +263,7 @@ func (c *collector) open(path string) (*os.File, error) {
 		file, err = os.OpenFile(c.pathOnDisk(path), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 		return err
 	}
-	if os.Geteuid() != 0 {
+	if os.Geteuid() != 0 { // only root can take on another user's permissions
 		err = openWithoutWaiting()
 	} else {
 		linkOwner := account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}

@@ -29,9 +29,10 @@ func ThisHost() (Host, error) {
 	return Host{Root: "/", Hostname: hostname, Interfaces: interfaces}, err
 }
 
-// ownInterfaces returns the interfaces without the addresses that move between hosts. These are the configured virtual IPs (VIPs), and
-// load balancer addresses, which are recognized as a /32 or /128 that comes after another address of the same family. For example,
-// an interface with 10.0.0.5/24 and 10.0.0.80/32 keeps only the first.
+// ownInterfaces returns the interfaces without the addresses that move between hosts. It drops the virtual IPs (VIPs) that the
+// configuration lists, and the addresses of load balancers. The configuration does not list the latter, so it recognizes them as a /32 or
+// /128 that comes after another address of the same family. For example, an interface with 10.0.0.5/24 and 10.0.0.80/32 keeps only the
+// first address.
 func (h Host) ownInterfaces(c config.Config) []setup.Interface {
 	var vips []netip.Addr
 	for _, group := range c.VIP.All() {

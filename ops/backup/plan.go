@@ -59,7 +59,7 @@ type Plan struct {
 	FromPartner bool
 
 	Steps []Step
-	// Conflicts are the administrator's files that would be replaced. The caller must get consent for those.
+	// Conflicts are the administrator's files that would be replaced. The caller must ask the administrator before replacing them.
 	Conflicts []string
 	// Changes are the differences between the configuration in the backup and the restored one.
 	Changes []string
@@ -74,7 +74,7 @@ type Plan struct {
 func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	entries := slices.Clone(archive.Entries)
 	configIndex := slices.IndexFunc(entries, func(e Entry) bool { return e.Path == archive.ConfigFile })
-	configEntry := &entries[configIndex]
+	configEntry := &entries[configIndex] // a pointer, so that the rewritten content below ends up in entries
 	original, err := parseConfig(*configEntry)
 	if err != nil {
 		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", archive.Version, err)
@@ -112,7 +112,8 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 	state := stateFolderOf(p.Config)
 	var errs []error
 	for _, e := range entries {
-		if p.FromPartner && state.isHostOnly(e.Path) { // Credentials of one host must not become valid on another.
+		// isHostOnly is true for a host's own credentials, which must not become valid on another host.
+		if p.FromPartner && state.isHostOnly(e.Path) {
 			continue
 		}
 		// The administrator's own nginx directives are restored unchanged, so they may still contain an address of the old host.
@@ -127,7 +128,8 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 	return errors.Join(distinctErrors(errs)...)
 }
 
-// distinctErrors drops nil errors, and errors whose cause was reported already, such as an unknown user who owns many files.
+// distinctErrors drops nil errors, and errors whose cause was reported already, such as an unknown user who owns many files. The cause is
+// the error that an error wraps. An error that wraps none is always kept.
 func distinctErrors(errs []error) []error {
 	seen := map[string]bool{}
 	return filter(errs, func(err error) bool {
@@ -179,8 +181,8 @@ func (p *Plan) planEntry(e Entry) error {
 	if e.Kind == File || e.Kind == Folder {
 		return p.planUpdate(e, old)
 	}
-	// The other kinds stay as they are: logs, parent folders such as /etc, and system files. A system file is one that the Linux
-	// distribution may also provide, such as the bundle of CAs.
+	// An existing entry of any other kind stays as it is. These kinds are logs, parent folders such as /etc, and system files. A system file
+	// is one that the Linux distribution may also provide, such as the bundle of CAs.
 	if e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content) {
 		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
 	}
@@ -215,7 +217,7 @@ func (p *Plan) planUpdate(archived, old Entry) error {
 	switch {
 	case !bytes.Equal(old.Content, e.Content):
 		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
-		// No consent is needed to replace state files, or a configuration file without settings, as the package installs it.
+		// State files may be replaced without asking. So may the configuration file if it still has no settings, as the package installs it.
 		isPackagedConfig := e.Path == p.configFile && setup.HasNoSettings(old.Content)
 		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
 			p.Conflicts = append(p.Conflicts, e.Path)
@@ -247,6 +249,7 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 	for _, e := range entries {
 		inBackup[e.Path] = true
 	}
+	// List this host's files with the collector that also makes backups.
 	hostFiles := newCollector(h, p.Config)
 	for _, folder := range append([]string{p.Config.StateDir, p.Config.PluginDir, p.Config.Proxy.IncludeDir}, p.Config.Manifests...) {
 		if folder != "" {
@@ -254,7 +257,7 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 		}
 	}
 	for _, e := range hostFiles.sorted() {
-		if e.isFolder() || inBackup[e.Path] || hostFiles.state.isHostOnly(e.Path) {
+		if e.isFolder() || inBackup[e.Path] || hostFiles.state.isHostOnly(e.Path) { // this host keeps its own credentials
 			continue
 		}
 		if isBelow(e.Path, p.Config.StateDir) {

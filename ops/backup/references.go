@@ -22,12 +22,12 @@ import (
 	"headgate/sync/nginx/includes"
 )
 
-// This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's
-// command line or an nginx directive. Some paths are not archived, but recorded as requirements, which the administrator must install on
-// a restored host. The parameter neededBy names the setting or file that references a path, for use in messages.
+// This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's command
+// line or an nginx directive. Some paths are not archived, but recorded as requirements, which the administrator must install on a restored
+// host. The parameter neededBy names the setting or file that references a path, for use in messages.
 //
-// The collector keeps the files that it has already read in c.entries, by path. For example, the kubeconfig itself is there before
-// addKubeconfigFiles looks into it.
+// c.addIfExists and c.addOrWarn read a file, and store it in c.entries under its path. The functions here take a file's content from there.
+// For example, the caller has added the kubeconfig itself before addKubeconfigFiles looks into it.
 
 // addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
 func (c *collector) addCommand(program string, args []string, neededBy string) {
@@ -46,8 +46,8 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 	}
 }
 
-// addProgram archives a script, or a program that the administrator has installed. A binary from the distribution and a script's
-// interpreter are only required, because they must be installed from their packages.
+// addProgram archives a script, or a binary that the administrator has installed. A binary from the distribution and a script's interpreter
+// are recorded as requirements instead, because they must be installed from their packages.
 func (c *collector) addProgram(path, neededBy string) {
 	if !filepath.IsAbs(path) {
 		c.addRequirement(path, neededBy)
@@ -68,14 +68,15 @@ func (c *collector) addProgram(path, neededBy string) {
 			c.addRequirement(words[0], path)
 		}
 	case e.Kind == SystemFile:
-		// Only its content has shown that this file in a folder such as /usr/bin is a binary. Take it out of the archive again.
+		// The file is in a folder of the distribution, such as /usr/bin, and is not a script. It had to be read to find that out, so take it out
+		// of the archive again.
 		delete(c.entries, path)
 		c.totalBytes -= len(e.Content)
 		c.addRequirement(path, neededBy)
 	}
 }
 
-// requireSearchPath requires the folders of a Lua search path that exist on this host, such as /opt/lua for "/opt/lua/?.lua".
+// requireSearchPath records the existing folders of a Lua search path as requirements, such as /opt/lua for "/opt/lua/?.lua".
 func (c *collector) requireSearchPath(searchPath, neededBy string) {
 	for pattern := range strings.SplitSeq(searchPath, ";") {
 		beforeName, _, _ := strings.Cut(pattern, "?")
@@ -124,9 +125,10 @@ func (c *collector) addKubeconfigFiles(path string) {
 	}
 }
 
-// addAcmeShFiles requires acme.sh, and adds the files that its credentials name, such as the key in NSUPDATE_KEY=/srv/update.key.
+// addAcmeShFiles records acme.sh as a requirement, and adds the files that its credentials name, such as the key in
+// NSUPDATE_KEY=/srv/update.key.
 func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
-	if settings.Provider != "" && settings.Program == "" {
+	if settings.Provider != "" && settings.Program == "" { // acme.sh is in use, and the configuration gives no path for it
 		c.addRequirement("acme.sh", "acme.dns.acmeSh.provider")
 	}
 	variables, err := dns01.ParseVariables(c.entries[filepath.Clean(settings.CredentialsFile)].Content)
@@ -161,7 +163,8 @@ func (c *collector) addDirectiveFiles(includeDir string) {
 	}
 }
 
-// isDirectiveFile reports whether an entry is a file of custom nginx directives: includeDir/CONTEXT/*.conf.
+// isDirectiveFile reports whether an entry is a file of custom nginx directives. Such a file is named includeDir/CONTEXT/*.conf, where
+// CONTEXT is the part of nginx.conf that includes the file.
 func isDirectiveFile(e Entry, includeDir string) bool {
 	folder := filepath.Dir(e.Path)
 	inContext := slices.Contains(nginxconf.Contexts(), nginxconf.Context(filepath.Base(folder)))
@@ -169,7 +172,8 @@ func isDirectiveFile(e Entry, includeDir string) bool {
 	return isConfFile && inContext && filepath.Dir(folder) == filepath.Clean(includeDir)
 }
 
-// addPathOfDirective archives or requires the absolute path in a directive's first argument, depending on how nginx uses the path.
+// addPathOfDirective handles an absolute path in a directive's first argument. Depending on how nginx uses the path, it is archived or
+// recorded as a requirement.
 func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string) {
 	if len(d.Args) == 0 || !filepath.IsAbs(d.Args[0]) {
 		return
@@ -199,8 +203,8 @@ func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string)
 	}
 }
 
-// addWorkingFolder adds a folder in which nginx keeps temporary data. Only the folder must be restored, and not its content, which is
-// what the kind Parent does. If the folder cannot be added, the administrator must create it.
+// addWorkingFolder adds a folder in which nginx keeps temporary data. An entry of the kind Parent saves the folder's owner and mode, but
+// not its content. If the folder cannot be added, the administrator must create it.
 func (c *collector) addWorkingFolder(path, neededBy string) {
 	if c.hasEntry(path) || path == "/" || isKernelPath(path) {
 		return

@@ -15,7 +15,7 @@ import (
 // new kind of state file is never forgotten.
 type stateFolder struct {
 	path     string
-	excluded []string
+	excluded []string // the files and folders that are never backed up
 	hostOnly []string // backed up, but restored only on the same host
 }
 
@@ -24,15 +24,16 @@ func stateFolderOf(c config.Config) stateFolder {
 	vipPaths := vipclient.PathsOf(c)
 	inStateDir := func(name string) string { return filepath.Join(c.StateDir, name) }
 
-	// The daemon rebuilds these files from the cluster and the other hosts. Old versions would do harm, because a pod's address may
-	// belong to another pod by now.
+	// These files are caches and working data, which the daemon rebuilds from the cluster and the other hosts. Examples are the proxy's
+	// routing state and the IP routes to pods. Old versions would do harm, because a pod's address may belong to another pod by now.
 	rebuilt := []string{
 		paths.StateLog, paths.AppliedConf, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"),
 		paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}
-	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
+	// These are the last good copies of the nginx directives, the plugins and headgate.yaml. The daemon's unprivileged user writes them, so
+	// they are not trusted. A restored host uses the originals instead, which root owns.
 	lastGoodCode := []string{paths.Includes, inStateDir(pluginCopies), assemble.AcceptedConfigFile(c.StateDir)}
 
 	return stateFolder{
@@ -45,8 +46,9 @@ func stateFolderOf(c config.Config) stateFolder {
 // pluginCopies is the file in stateDir with the last good version of each plugin.
 const pluginCopies = "plugins.json"
 
-// isAppliedPlugin reports whether an entry is the folder of a plugin that `headgate apply` has stored. Such a plugin has no other copy, so
-// a backup carries it although the daemon's user could have changed it.
+// isAppliedPlugin reports whether an entry is the folder of a plugin that `headgate apply` has stored. The folder is named like the
+// plugin's file, such as banner.lua. Such a plugin has no other copy, so a backup includes it although the daemon's user could have changed
+// it.
 func (s stateFolder) isAppliedPlugin(e Entry) bool {
 	return e.isFolder() && filepath.Dir(e.Path) == filepath.Join(s.path, "applied-manifests") && filepath.Ext(e.Path) == ".lua"
 }

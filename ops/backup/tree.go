@@ -37,7 +37,7 @@ func (e *foreignLinkError) Error() string {
 
 var errSpecialFile = errors.New("it is neither a regular file nor a folder")
 
-// open opens a regular file or a folder for reading.
+// open opens a regular file or a folder for reading. Each round of the loop replaces one symbolic link in the path.
 func (t tree) open(path string) (*os.File, error) {
 	current := path
 	for range maxLinks {
@@ -60,7 +60,7 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 	if err != nil {
 		return nil, "", err
 	}
-	defer func() { _ = unix.Close(folderFD) }()
+	defer func() { _ = unix.Close(folderFD) }()           // folderFD moves down the path, and this closes the last one
 	names := strings.Split(filepath.Clean(path)[1:], "/") // "/var/run" gives "var" and "run"
 	if names[0] == "" {                                   // The path is "/".
 		names[0] = "."
@@ -149,7 +149,8 @@ func statEntry(file *os.File, path string) (Entry, error) {
 	return e, nil
 }
 
-// readContent reads a file that must not be larger than limit. The error names MaxBytes, the limit for all files together.
+// readContent reads a file that must not be larger than limit. The limit is what remains of MaxBytes, the limit for all files together, so
+// the error names MaxBytes.
 func readContent(file *os.File, limit int) ([]byte, error) {
 	content, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
 	if err == nil && len(content) > limit {
@@ -196,7 +197,7 @@ func setOwnerAndMode(file *os.File, e Entry) error {
 	return file.Chmod(e.Mode)
 }
 
-// stage writes a file under a hidden temporary name beside its path, and returns that name.
+// stage writes a file under a hidden temporary name in the folder of its path, and returns that name. commit then puts it in place.
 func (t tree) stage(e Entry) (temporary string, err error) {
 	temporary = ".restore-" + rand.Text()
 	return temporary, t.inFolder(e.Path, func(folder int, _ string) error {

@@ -43,7 +43,7 @@ const statusesAnnotation = "custom-http-errors"
 type Filter struct {
 	// Statuses lists the errors that get a page.
 	Statuses model.Statuses `json:"statuses" show:"plain"`
-	// Upstream serves the pages; with "" the gateway sends its own.
+	// Upstream serves the pages. If it is "", the gateway sends its own pages.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
 	// IsFallbackBackend makes Upstream also serve the route's requests while the route's backend has no endpoints.
 	IsFallbackBackend bool `json:"standby"`
@@ -66,8 +66,8 @@ func (Filter) Kind() string { return "error_pages" }
 // should not have to wait for that.
 func (Filter) Optional() bool { return true }
 
-// Resolve finds the Service for the pages, and enables error pages in the route's profile (its set of nginx settings). It returns nil
-// if the route needs no filter. It never fails: if that Service is missing, the path is still served.
+// Resolve finds the Service for the pages, and enables error pages in the route's profile (its set of nginx settings). It returns nil if
+// the route needs no filter. It never fails: if the Service for the pages is missing, the route is served without that Service.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	if route.RespondsItself() { // For example, the route only redirects, and has no backend.
@@ -79,7 +79,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	hasDefaultBackend := f.Upstream != ""
 	f.IsFallbackBackend = hasDefaultBackend
-	f.BackendMissing = env.UsesErrorBackend
+	f.BackendMissing = env.UsesErrorBackend // true if the path's own Service is missing, and the Service for the pages responds instead
+	// Without default-backend, the filter is only needed for error pages. They come from the administrator's errorBackend, if there is one.
 	if !hasDefaultBackend {
 		if f.Statuses == "" {
 			return nil, nil
@@ -104,7 +105,8 @@ func resolvePageService(env *filter.Env, service snapshot.Key, setting claim.Set
 	return upstream, protected
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value. AddComputed is for a value that
+// headgate has derived, and that the user has not set.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").
@@ -158,7 +160,7 @@ func parseStatuses(value string, into *Filter) error {
 	var list []int
 	for _, word := range annotations.SplitEntries(value) {
 		status, err := strconv.Atoi(word)
-		if err != nil || len(word) != 3 || !model.IsErrorStatus(status) {
+		if err != nil || len(word) != 3 || !model.IsErrorStatus(status) { // the length rules out forms such as "+404" and "0404"
 			return fmt.Errorf("%s is not an error status; write numbers from 400 to 599 except 499", problem.Quote(word))
 		}
 		list = append(list, status)

@@ -27,7 +27,8 @@ func PagesKind() filter.Kind {
 		Module:               "errorpages.pages",    // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
 		Policy:               filter.ReadsBlock("pages", readPages),
-		// The texts are pushed to the proxy once for all routes. Their name is a hash that reveals no secret, so it may be shown.
+		// The texts of the pages are pushed to the proxy once, and shared by all routes. They are stored under a name that is a hash. That name
+		// reveals no secret, so it may be shown to users.
 		Shared: []filter.Shared{{Prefix: textsPrefix, Prototype: Texts{}, ShowName: true}},
 	}
 }
@@ -67,6 +68,7 @@ type Page struct {
 	Text string `json:"text"`
 }
 
+// readPages validates the block, and adds the filter. b.Refuse records an error, which makes the policy invalid.
 func readPages(b *filter.Block, s *Spec) {
 	if !annotations.IsObjectName(s.ConfigMap) {
 		b.Refuse(".configMap", "%s is not the name of a ConfigMap; write it without a namespace", problem.Quote(s.ConfigMap))
@@ -114,7 +116,7 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	p.Pages = textsPrefix + filter.Hash(filter.Encode(texts))
 	p.Statuses = model.NewStatuses(statuses)
-	env.Share(p.Pages, func() any { return texts })
+	env.Share(p.Pages, func() any { return texts }) // has the texts pushed to the proxy under that name
 	return p, nil
 }
 
@@ -144,15 +146,15 @@ func statusesOf(key string) []int {
 	return nil
 }
 
-// Fit adds the pages' statuses to those that custom-http-errors or a snippet has set for the route.
-// If those annotations pass the backend's errors through, the pages do so too.
-// The statuses are stored in the route's Profile, which is its set of nginx proxy directives.
+// Fit makes nginx intercept the pages' statuses on a route. It adds them to the statuses that the annotation custom-http-errors or a
+// snippet has already stored in the route's Profile, which is its set of nginx settings.
 func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
-	// nginx replaces either all of these statuses in the responses of a backend, or none.
+	// For a route's statuses, nginx either replaces the backend's error responses too (InterceptErrors), or only the gateway's own errors. It
+	// cannot mix the two. So if annotations have chosen to replace only the gateway's errors, the pages follow that choice.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))

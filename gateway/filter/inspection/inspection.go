@@ -27,8 +27,9 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter does nothing in the proxy, but its presence makes the route fail closed: a worker whose nginx.conf lacks the profile
-// of a route with filters responds with 503. So it is only kept on routes that must never be served uninspected.
+// Filter does nothing in the proxy, but its presence makes the route fail closed. If a worker's nginx.conf does not have a route's profile
+// yet, the worker responds with 503 if the route has filters, and otherwise serves it with the default profile. So Resolve keeps this
+// filter only on routes that must never be served without inspection.
 type Filter struct {
 	Firewall model.Firewall `json:"-"`
 }
@@ -38,6 +39,7 @@ func (Filter) Kind() string { return "inspection" }
 // ReadsBody implements filter.BodyReader.
 func (Filter) ReadsBody() bool { return true }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("served without ModSecurity", "never", "")
 }
@@ -52,10 +54,11 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		return nil, nil
 	}
 	if missingParts := describeMissing(requested, options); missingParts != "" {
-		setting := env.Claim.Object.Setting("enable-modsecurity") // the administrator may ask for it on any kind of route
+		// Problems are reported against this annotation, even if the administrator has turned ModSecurity on for another kind of route.
+		setting := env.Claim.Object.Setting("enable-modsecurity")
 		reason := "the gateway's nginx lacks " + missingParts
 		message := reason + "; have the administrator install that and restart headgate; until then the paths "
-		if requested.Block || options.Required {
+		if requested.Block || options.Required { // Block means that ModSecurity rejects attacks, and does not only log them
 			cause := "SecRuleEngine On"
 			if options.Required {
 				cause = "modsecurity.required"
@@ -95,8 +98,8 @@ func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
 		firewall.Block = firewall.Block || in.FirewallBlocks // the Ingress's class can turn blocking on, too
 		in.Add(Filter{firewall})
-		// Add the firewall to the fingerprint of the access rules, so that after an invalid edit, an older version of the Ingress
-		// without the firewall is not served instead.
+		// After an invalid edit, headgate serves the last good version of an Ingress only if its access rules have the same fingerprint. Add the
+		// firewall to that fingerprint, so that an older version without the firewall is not served.
 		in.AccessFingerprint += fmt.Sprint("firewall", firewall.CoreRules)
 	}
 }

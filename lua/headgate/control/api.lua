@@ -21,7 +21,7 @@ local _M = {}
 local REGEXES_PER_YIELD = 100
 local MAX_PLUGIN_ERROR_BYTES = 500
 local MAX_STALL_MEASUREMENT_MS = 60000
--- The error code for a malformed request. It is named after the records of a configuration update, but all calls use it.
+-- The error code for a malformed request. Its value refers to the records of a configuration update, but all calls use it.
 local MALFORMED_REQUEST = "record"
 
 --- Create the content handler of the API.
@@ -101,7 +101,8 @@ function _M.new(deps)
         local _, err = plugin_code.load(plugin)
         local verdict = ""
         if err then
-            verdict = err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") -- replaces control characters
+            -- Replace control characters, such as line breaks, with spaces.
+            verdict = err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ")
         end
         return send_json(200, { verdict = verdict })
     end
@@ -152,7 +153,8 @@ function _M.new(deps)
         ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),
     }
     if deps.group then
-        -- POST drains this host's recent changes, PUT delivers another host's changes, and GET serves a host that must catch up.
+        -- These calls replicate state between edge hosts. POST returns and removes this host's recent changes. PUT delivers another host's
+        -- changes. GET returns the state for a host that must catch up.
         handlers["POST /v1/group"] = outbox.handler(ngx, deps.group.dict)
         handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(deps, http)
     end

@@ -6,7 +6,7 @@ local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
 local new_array = require "headgate.ffi.array"
-require "headgate.ffi.layout" -- for the declarations of structures.lua
+require "headgate.ffi.layout" -- declares the headgate_* structs, which mirror nginx's
 
 local C = ffi.C
 
@@ -25,7 +25,7 @@ local REQUEST = ffi.typeof("headgate_request *") -- our declaration of nginx's n
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
 local tcp_info = new_array("uint64_t[?]", BYTES_RECEIVED + 1)
 local length = ffi.new("uint32_t[1]")
-local NO_ADDRESS = ffi.new("char[16]")
+local NO_ADDRESS = ffi.new("char[16]") -- an all-zero socket address, for abort()
 
 -- Return the total bytes that the kernel has received on the backend connection, or nil if nginx has released the connection.
 local function received_bytes(peer)
@@ -37,7 +37,8 @@ local function received_bytes(peer)
     if status ~= 0 then
         return nil
     end
-    local bytes = tonumber(tcp_info[BYTES_RECEIVED]) -- the variable avoids a tail call, which LuaJIT cannot compile
+    -- Returning tonumber(...) directly would be a tail call, which LuaJIT cannot compile here.
+    local bytes = tonumber(tcp_info[BYTES_RECEIVED])
     return bytes
 end
 

@@ -8,6 +8,8 @@
 -- The fields are in r.upstream, nginx's ngx_http_upstream_t, which we read as an array of pointer-sized words. All offsets in this
 -- file are indexes into such arrays. This is the order of the fields that matter here:
 --   ... log ... pipe ... writer ... buffer, length ... state ...
+-- log points to the log of the client's connection. pipe copies a buffered response to the client, and writer sends the request to the
+-- endpoint. buffer holds what was read from the endpoint, and length counts the bytes that are still to come. state describes the last try.
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -50,7 +52,8 @@ local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
 
-local nginx_has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end) -- fails in an nginx without TLS
+-- The address of the function with which nginx reads from a TLS connection. The lookup fails in an nginx that is built without TLS.
+local nginx_has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
 
 -- The cached offsets. Each is nil until it has been found.
 local length_offset, writer_offset, pipe_offset
@@ -67,16 +70,16 @@ local function proxied_request()
     return r
 end
 
--- Report whether the memory looks like an in-memory ngx_buf_t. Such a buffer spans start to limit, its unread data spans pos to last,
--- and its position in a file is 0.
+-- Report whether the memory looks like an in-memory ngx_buf_t. The memory of such a buffer goes from `start` to `limit`, and its unread
+-- data goes from `pos` to `last`. Its position in a file is 0.
 local function is_read_buffer(buffer)
     local is_ordered = buffer.start <= buffer.pos and buffer.pos <= buffer.last and buffer.last <= buffer.limit
     return buffer.start ~= nil and is_ordered and buffer.file[0] == 0
 end
 
---- Locate the field `length`, which counts the response bytes that the endpoint has yet to send. A plain number cannot be recognized,
--- so we first find the field `state`, which points to the entry of the last try. From there we step back by both possible distances.
--- The right one is the distance at which the read buffer comes directly before the field.
+--- Locate the field `length`, which counts the response bytes that the endpoint has yet to send. A plain number cannot be recognized, so we
+-- first find the field `state`, which points to the entry of the last try. `length` is either 16 or 17 words before `state`. The right
+-- candidate is the one that directly follows a valid read buffer.
 local function find_length_offset(r)
     local words = cast(POINTERS, r.upstream)
     local last_try = r.states.first + (r.states.count - 1) * r.states.size
@@ -93,8 +96,8 @@ local function find_length_offset(r)
     return length_offset
 end
 
---- Locate the chain writer, which sends the request to the endpoint. We need it because it keeps pointing to the connection of the
--- last try even after nginx has closed that connection.
+--- Locate the chain writer, which sends the request to the endpoint. We need it because it keeps pointing to the connection of the last try
+-- even after nginx has closed that connection. The offset that we return is that of the word before it, pointer_to_writer.
 local function find_writer_offset(r)
     local words = cast(POINTERS, r.upstream)
     for offset = MIN_WRITER_OFFSET, MAX_WRITER_OFFSET do
@@ -131,7 +134,7 @@ local function writer_of(r)
     return writer
 end
 
---- Connections live in a fixed table, so a closed one keeps its flags until its slot is reused.
+--- nginx keeps its connections in a fixed array, so a closed connection keeps its flags until its slot is reused.
 -- @return the closed connection of the last try; nil if there is none, or if it has been reused
 local function closed_connection(r)
     local writer = writer_of(r)
@@ -181,7 +184,7 @@ local function pipe_is_incomplete(r)
     return not ended_by_normal_close
 end
 
---- The quick test that every request runs. If it returns false, is_incomplete() has to decide.
+--- Report whether the response is certainly complete. Every request runs this quick test. If it returns false, is_incomplete() decides.
 function _M.is_surely_complete()
     if not length_offset then
         return false
@@ -226,7 +229,7 @@ function _M.never_connected()
     if not writer then
         return false
     end
-    return writer.connection == nil
+    return writer.connection == nil -- nginx sets this pointer only once connect() has started
 end
 
 --- Report whether the last try got as far as the TLS handshake. The result is meaningful only if that try failed before it sent

@@ -26,8 +26,8 @@ int pcre2_match_8(void *regex, const unsigned char *subject, size_t length, size
 ]]
 
 _M.NO_MATCH = -1
--- The error codes for "match limit exceeded". A caller can test for both without knowing the library: in the other library, each
--- number stands for an error that does not occur here, because we never use UTF mode.
+-- The error codes for "match limit exceeded" in PCRE and in PCRE2. A caller can test for both without knowing which library is in use. In
+-- the other library, each number stands for an error of UTF mode, which cannot occur because we never use that mode.
 _M.PCRE_MATCH_LIMIT, _M.PCRE2_MATCH_LIMIT = -8, -47
 -- A callout returns this value to abort the match. PCRE then returns the same value as the result of the match.
 local STOPPED = -1000
@@ -45,7 +45,8 @@ local NO_FLAGS, START_OFFSET = 0, 0
 local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
 local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
 
---- PCRE has one global callout, so we set it only for the duration of the match. Other matches must not trigger it.
+--- Return the function for interruptible matches with PCRE. PCRE has one global callout, which other matches must not trigger. So the
+-- function sets the callout only for the duration of its match.
 local function new_pcre_matcher(C, callout)
     return function(regex, subject, length)
         C.pcre_callout = callout
@@ -55,7 +56,8 @@ local function new_pcre_matcher(C, callout)
     end
 end
 
---- PCRE2 takes the callout from a match context. The Lua module does not expose its context, so we create our own.
+--- Return the function for interruptible matches with PCRE2, which takes the callout from a match context. The Lua module does not expose
+-- its context, so we create our own.
 -- In the *_create_8 calls, the last argument nil selects the default allocator.
 local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)

@@ -5,9 +5,9 @@ local statelog = require "headgate.control.statelog"
 
 local _M = {}
 
---- Prepare the shared dicts.
--- The state dict is new after a start, and after a reload that changed its size. In the second case, the meta dict may still
--- describe the old state dict. Both dicts store the boot ID, so matching IDs mean that there is nothing to do.
+--- Prepare the two shared dicts: the state dict, and the meta dict, which describes the state dict.
+-- The state dict is new after a start, and after a reload that changed its size. After such a reload, the meta dict may still describe the
+-- old state dict. To detect that, both dicts store the boot ID. If the IDs match, there is nothing to do.
 -- @tparam table deps
 --   dict: the state dict
 --   meta: the shared dict with metadata, such as the current revision
@@ -28,14 +28,15 @@ function _M.start(deps)
     if not ok then
         return nil, err
     end
-    -- A new dict is empty, so the checksum of its content starts at 0. Loading the log then updates it.
+    -- A state dict without a boot ID is new and empty, so the checksum of its content starts at 0. Loading the log updates the checksum.
     if not boot_id then
         checksum.write(deps.dict, deps.meta, 0)
     end
     local loaded = statelog.load({
         path = deps.state_log, dict = deps.dict, meta = deps.meta, open = deps.open, crc32 = deps.crc32,
     })
-    if not boot_id and loaded.from == "empty" then -- the loader may have flushed the dict
+    -- If loading fails halfway through the first push, statelog.load empties the state dict again. Reset the checksum to match.
+    if not boot_id and loaded.from == "empty" then
         checksum.write(deps.dict, deps.meta, 0)
     end
     -- Record where the configuration came from ("log" or "empty"), for the status that the daemon reads.

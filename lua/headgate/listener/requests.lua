@@ -1,7 +1,8 @@
 --- Wraps a router so that the host lookup depends on the address and port that the client connected to.
 -- They select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
 --
--- These fields of ports and listeners (listeners.lua) are used here:
+-- A "port" here describes one local address and port number, with the Gateway listeners on it. These fields of ports and listeners are used
+-- (see listeners.lua):
 --   port.class            the Ingress class for which the address is reserved
 --   port.shared           true if Ingresses are served on the port too
 --   port.tls              true if the port's listeners expect TLS
@@ -9,6 +10,7 @@
 --   listener.optional     true if clients without a valid certificate are accepted too
 --   listener.stream       true if the listener serves TLSRoutes instead of HTTP
 --   listener.closed       true if the listener is invalid and serves nothing
+-- The port that stands for a local address and port number on which no Gateway has a listener, and no Ingress is served.
 local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").PORT_WITHOUT_LISTENER
 local normalize_name = require("headgate.http.text").server_name
 
@@ -44,7 +46,8 @@ function _M.current_port(deps)
     end
 end
 
---- @tparam table deps
+--- Wrap a router, so that its host lookup takes the request's port into account.
+-- @tparam table deps
 --   listeners: looks up ports and listeners (listeners.lua)
 --   router: the router to wrap
 --   get, get_integer: read an nginx variable as a string and as an integer
@@ -71,9 +74,9 @@ function _M.router(deps)
         return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 
-    --- Check that the TLS handshake was made for host_listener, the listener that the Host header selects. If not, return a status and a
-    -- reason. Otherwise a client could connect with the SNI of a public listener, and then send the Host of a listener that requires a
-    -- client certificate.
+    --- Check that the TLS handshake was made for host_listener, the listener that the Host header selects. Without this check, a client
+    -- could connect with the SNI of a public listener, and then send the Host of a listener that requires a client certificate. `name` is
+    -- the hostname in the Host header. Return nothing if the check passes, and otherwise a status and perhaps a reason.
     local function check_handshake(port, host_listener, name)
         local sni = get("ssl_server_name")
         if not sni and get("https") ~= "on" then
@@ -99,7 +102,7 @@ function _M.router(deps)
     -- @treturn number|nil the status with which to reject the request
     -- @treturn table|string|nil for `headgate explain`: the listener, or the reason why there is no host
     local function find_host(_, name, config_version)
-        -- port_at caches the result of find_port by the connection's local address.
+        -- `port` is false or nil if no Gateway or Ingress class uses it. port_at caches the result of find_port by the local address.
         local port = listeners:in_use(config_version) and listeners:port_at(destination(), find_port)
         if not port then -- only ordinary Ingresses are served here
             return router:host(name, config_version)

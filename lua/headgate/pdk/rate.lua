@@ -17,15 +17,16 @@ local _M = {}
 local MICROSECONDS = 1e6
 -- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
 local MIN_TTL = 0.001
-local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS -- see fill()
+-- How long a key may normally outlive the time at which its bucket is empty. fill() deletes a key that has stayed for longer.
+local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS
 
--- Two more keys per client exist only for shared limits; see take_from_pacing_bucket().
--- The first says that the hosts together have overfilled the client's bucket. Its value is the number of hosts.
+-- A shared limit needs two more keys per client, whose names are the client's key plus a suffix.
+-- The first key exists if the hosts together have allowed more requests than fit into the bucket. Its value is the number of hosts.
 local OVERFILLED_SUFFIX = "!"
 local OVERFILLED_SECONDS = 2 -- how long that key remains after the level is back within the bucket's depth
--- The second is the client's pacing bucket on this host.
+-- The second key is a small "pacing" bucket, with which this host spreads out the client's requests after such an overfill.
 local PACING_SUFFIX = "/"
-local PACING_BURST = 0.05 * MICROSECONDS
+local PACING_BURST = 0.05 * MICROSECONDS -- the room in the pacing bucket beyond one request
 
 --- Make a bucket.
 -- @tparam number requests the number of requests allowed per period
@@ -46,7 +47,9 @@ function _M.give_back(store, key, bucket)
     end
 end
 
---- Add `step` to a bucket, which postpones the time at which it is empty. level_before is negative if that time has already passed.
+--- Add `step` to a bucket, which postpones the time at which the bucket is empty.
+-- @tparam number level_before the bucket's current level; it is negative if the bucket has been empty for a while
+-- @tparam number now the monotonic time in microseconds
 -- @treturn number|nil the new level; nil if the store has no room
 local function fill(store, key, step, level_before, now)
     -- The key should have expired at level 0. But the store expires keys by the wall clock, while `now` is monotonic. If the wall clock
@@ -103,7 +106,7 @@ local function take_from_pacing_bucket(store, key, bucket, requests_ahead, now)
 end
 
 --- Add the requests that another host has allowed. This may overfill the bucket, in which case the client has to wait longer.
--- @tparam table report treats those requests like one large request: report.step is their sum, and report.depth is the bucket's depth
+-- @tparam table report describes those requests as one large request: report.step is their sum, and report.depth is the bucket's depth
 -- @tparam number now_seconds the monotonic time
 -- @tparam number host_count the number of hosts that are currently counting
 function _M.charge(store, key, report, now_seconds, host_count)

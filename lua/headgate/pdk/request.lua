@@ -25,15 +25,16 @@ local _M = {}
 local function add_read_methods(request, deps)
     -- Return the scheme that the client used. Behind a trusted proxy, that is the forwarded scheme.
     function request:scheme()
-        -- self.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front.
+        -- self.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front. In that last case, nginx.conf puts the
+        -- client's scheme into $headgate_scheme.
         if self.listener ~= "forwarded" then
             return self.listener
         end
         return self.get("headgate_scheme") == "https" and "https" or "http"
     end
 
-    --- Return the host that the request was routed by, with its port. X-Forwarded-Host is ignored, because access checks rely on this
-    -- value.
+    --- Return the host that the request was routed by, with its port, such as "shop.example.com:8443". X-Forwarded-Host is ignored, because
+    -- access checks rely on this value.
     function request:authority()
         -- $host has no port. $headgate_host is the Host header, with the port if the client has sent one.
         local name = self.get("host") or ""
@@ -51,8 +52,8 @@ local function add_read_methods(request, deps)
 
     -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
-        -- Buffering is a setting of the nginx location. route.profile names the route's location, which may always stream.
-        -- Otherwise, location_copy is set if this one request was moved to a copy of that location that streams.
+        -- Buffering is a setting of the nginx location. location_copy is set if this one request was moved to a copy of its location that
+        -- streams. config.streaming says whether the route's own location, which route.profile names, always streams.
         return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
@@ -99,7 +100,7 @@ local function add_read_methods(request, deps)
         if not name then
             return true
         end
-        -- Unlike client_in(), this uses the routing phase's view of the lists, through which `headgate explain` records the lookup.
+        -- Unlike client_in(), this looks the list up through self.phase, so that `headgate explain` can record the lookup.
         local list = self.phase.clients:get(name, self.stamp)
         return list and list_contains(list, self.get("binary_remote_addr"))
     end
@@ -108,14 +109,16 @@ local function add_read_methods(request, deps)
     function request:exempt(check)
         if not check.except then
             return false
-        elseif not self.step then -- self.step is the running access check. None has started yet, so search the list now.
+        elseif not self.step then
+            -- self.step is the access check that is running. No check has started yet, so search the `except` list now.
             return exceptions.find(check, self) ~= nil
         end
         -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
         return self.exemptions ~= nil and self.exemptions[check.policy] ~= nil
     end
 
-    --- Return the client's claims for a policy. The authenticate filter stores them in the request, under the name of its policy.
+    --- Return the client's verified claims, such as those of a JWT, for a policy. The authenticate filter stores them in the request, under
+    -- the name of its policy.
     function request:claims_of(check)
         -- A policy may use the claims that another policy has verified. With claims_from = { ["shop/admins"] = "shop/login" },
         -- the policy "shop/admins" reads self["shop/login"].
@@ -123,11 +126,13 @@ local function add_read_methods(request, deps)
         return verifier_by_policy and self[verifier_by_policy[check.policy]]
     end
 
-    -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed.
+    -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed. The result is
+    -- computed once per request.
     function request:allowed_by_address(conf)
-        -- conf.any is true for "satisfy: any". admitted() alone is not enough, because it also accepts everyone on a route without
-        -- an allow-list. So the allow-list must be meant to replace authentication (conf.byAddress), or an `allow` rule in the route's
-        -- nginx snippet must have matched (address_allowed). The result is computed once per request.
+        -- conf.any is true for "satisfy: any". admitted() alone is not enough, because it also accepts everyone on a route without an
+        -- allow-list. So one of these must be true as well:
+        --   conf.byAddress        the route's allow-list is meant to replace authentication
+        --   self.address_allowed  an `allow` rule in the route's nginx snippet has matched the client
         if conf.any and self.may_skip_authentication == nil then
             local address_may_suffice = conf.byAddress or self.address_allowed
             self.may_skip_authentication = address_may_suffice and self:admitted() or false
@@ -173,7 +178,8 @@ local function add_read_methods(request, deps)
                 table.move(filter_paths.routes, 1, #filter_paths.routes, #routes + 1, routes) -- append them to routes
             end
         end
-        return self.runner.prepared(self.host, routes) -- builds their filters, and drops the routes for which that fails
+        -- prepared() builds the filters of these routes, and drops the routes for which that fails.
+        return self.runner.prepared(self.host, routes)
     end
 
     -- Make later lookups use the newest configuration. Call this after the request has yielded, because an update may have arrived.
@@ -242,7 +248,7 @@ local function add_modify_methods(request, deps)
 
     --- Call change(), which edits response headers, after the header hooks of all filters, so that no filter can undo it.
     -- In two cases no header hook will run, and change() is called at once:
-    --   - The route has no plan, because a filter serves this path itself.
+    --   - The route has no plan, because a filter responds to this path itself, as for the callback of a login.
     --   - plan.early is set, which means that all filters of the route finish their work in the routing phase.
     function request:after_filters(change)
         local plan = self.route.plan
@@ -261,7 +267,8 @@ local function add_modify_methods(request, deps)
     end
 end
 
---- Except for fail(), the methods that end the request return true. So a hook can write `return r:answer(403, "forbidden")`.
+--- Add the methods that end a request or send it elsewhere. Those that send a response return true, except for fail(). So a hook can write
+-- `return r:answer(403, "forbidden")`.
 local function add_response_methods(request, deps)
     local ngx = deps.ngx
     local send_redirect = redirect.sender(deps)
@@ -289,7 +296,7 @@ local function add_response_methods(request, deps)
     -- Respond with the given body.
     function request.respond(_, status, reason, body, content_type)
         reasons.set_if_error(ngx, status, reason)
-        ngx.req.clear_header("Expect") -- or nginx would ask for a request body that nobody reads
+        ngx.req.clear_header("Expect") -- otherwise nginx would ask the client for a request body that nobody reads
         respond(ngx, status, body, content_type)
         return true
     end

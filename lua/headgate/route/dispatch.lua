@@ -13,7 +13,8 @@ local function proxy_pass(pool, target)
     return target and pool .. target or pool
 end
 
---- @tparam table context the dependencies that all routing modules share; see request.lua
+--- Create the function that dispatches requests.
+-- @tparam table context the dependencies that all routing modules share; see request.lua
 -- @treturn function dispatches the current request; its parameters are described below
 function _M.new(context)
     local ngx = context.ngx
@@ -24,7 +25,7 @@ function _M.new(context)
     local limited = context.limited -- see limited.lua; nil if no upstream has a concurrency limit
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log
-    local handover = context.handover
+    local handover = context.handover -- passes values to the later nginx phases of the request
     local respond = context.responses.send_error
 
     --- Replace "$host" in the Host header that is configured for the backend.
@@ -53,24 +54,26 @@ function _M.new(context)
             set("headgate_policy", policy)
             upstream.runtime.policies = true -- tells the balancer that it must read $headgate_policy for this upstream
         end
-        if route.cookiePath then
+        if route.cookiePath then -- the Path attribute of a sticky session cookie
             var.headgate_cookie_path = route.cookiePath
         end
-        if route.peerHost then
+        if route.peerHost then -- the Host header for the backend
             var.headgate_peer_host = expand_host(route.peerHost)
         end
         local profile = route.profile
-        -- Right after a reload, a route may still name a profile that nginx.conf no longer has. Use the default profile then,
-        -- unless the route needs another backend protocol. Such a route has its own connection pool, for example route.pool = "_grpc".
-        local already_in_location = r -- a request with filters has moved to its profile's location before the filters ran
+        -- A request with filters (`r` is set) has moved to its profile's location before the filters ran.
+        local already_in_location = r
+        -- Right after a reload, a route may still name a profile that nginx.conf does not have any more. Use the default profile then.
+        -- That is impossible if the route needs another backend protocol, so such a request gets 503. A route with another protocol has a
+        -- connection pool of its own, for example route.pool = "_grpc".
         if profile and not already_in_location and not profiles[profile] then
             if route.pool then
                 return respond(503, "not-loaded")
             end
             profile = nil
         end
-        -- An upstream with a concurrency limit (`bounded`) may need a pool without keepalive, and a special location.
-        -- limited.pool and limited.location return nil if the normal pool or location will do.
+        -- An upstream with a concurrency limit may need a connection pool without keepalive, and a special location. limited.pool and
+        -- limited.location return nil if the normal pool or location will do.
         local has_limits = limited and upstream.runtime.has_concurrency_limit
         local single_use_pool = has_limits and single_use and limited.pool(route)
         local pool = single_use_pool or pool_for(upstream, route.pool)

@@ -7,7 +7,8 @@ local ADDRESS = ffi.typeof("uintptr_t")
 
 local _M = {}
 
---- @tparam table deps
+--- Create a worker's handover tables.
+-- @tparam table deps
 --   get_request  returns the current request; from resty.core.base
 -- @treturn table with these functions, which all apply to the current request:
 --   place()                       returns the request's memory address as a number, which other modules also use as a table key
@@ -18,7 +19,7 @@ function _M.new(deps)
     local get_request = deps.get_request
     -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
-    local long_streams = {} -- the `kind` that was passed to allow_long_stream()
+    local long_streams = {} -- for each request of a Gateway API route, which responses count as streams; see allow_long_stream below
 
     -- The local variable avoids a tail call, which LuaJIT could not compile here (see ffi/variable.lua).
     local function request_key()
@@ -35,7 +36,7 @@ function _M.new(deps)
         -- On a Gateway API route, a streamed response gets a longer idle timeout. `kind` says which responses count as streams:
         -- "unsized" means every response without a Content-Length, and "events" means only event streams.
         allow_long_stream = function(kind) long_streams[request_key()] = kind end,
-        -- Only the requests of Gateway API routes have such an entry. The result is valid until the response begins.
+        -- Only the requests of Gateway API routes have an entry in long_streams. The result is valid until the response begins.
         is_gateway_route = function() return long_streams[request_key()] ~= nil end,
         -- upstream/open_requests.lua reads these two tables directly.
         upstreams = upstreams,

@@ -1,13 +1,15 @@
 --- Ensures that a pod really sees no more load than its Service's concurrency limit allows. For that, this module picks special
 -- nginx locations and connection pools, which gateway/nginxconf/limited.go generates.
 --
--- Most applications finish a request even if the client has left. So a limited request is served in a location that keeps waiting
--- for the response, and it keeps counting against the limit.
+-- Most applications finish a request even if the client has left. So a limited request is served in a location that keeps waiting for the
+-- response after the client has left. The request then keeps counting against the limit.
 --
--- Some servers, such as Apache prefork, also spend a thread on each idle connection. So a worker that has used up its share of
--- the limit sends further requests through a pool without keepalive.
+-- Some servers, such as Apache prefork, also spend a thread on each idle connection. So a worker that has used up its share of the limit
+-- sends further requests through a pool without keepalive.
 --
--- Neither applies to HTTP/2 backends, which do cancel requests and have cheap idle connections.
+-- HTTP/2 backends need neither measure, because they do cancel requests, and their idle connections are cheap.
+--
+-- A "profile" is a set of nginx settings, and has a location of the same name. Its variant for limited requests ends in "_limited".
 local find = string.find
 
 local _M = {}
@@ -36,7 +38,8 @@ function _M.new(config, upstreams)
         return upstream and upstream.runtime.has_concurrency_limit
     end
 
-    -- Report whether any backend of the route has a limit: a weighted backend, a canary (a filter in route.steps), or the only backend.
+    -- Report whether any backend of the route has a limit. That can be one of its weighted backends, the backend of a canary, or its only
+    -- backend. route.steps holds the settings of the route's filters, by name.
     local function may_reach_limits(route, stamp)
         for _, id in ipairs(route.backends or NONE) do
             if has_limits(id, stamp) then
@@ -73,7 +76,8 @@ function _M.new(config, upstreams)
         elseif profile then
             return "@" .. profile .. "_limited"
         end
-        -- nginx checks Content-Length only in "location /", so a body that is too large goes there.
+        -- nginx checks Content-Length against the limit only in "location /". Leave a body that is too large there, so that nginx rejects
+        -- it.
         local too_large = config.default_body_limit > 0 and length > config.default_body_limit
         if too_large then
             return nil

@@ -1,8 +1,10 @@
 --- Limits the time that one request may spend in regexes, because a running regex blocks the whole nginx worker.
 --
--- There are two ways to run a match. A fast match has a step limit so low that even the most expensive steps finish quickly. We try it
--- first for a short subject. If it hits that limit, or if the subject is long, we run an interruptible match: PCRE calls us back at
--- "callouts" in the pattern, where we read the clock, and abort the match when the time is used up.
+-- There are two ways to run a match:
+--   - A "fast" match has a limit on PCRE's steps. The limit is so low that the match ends quickly even if every step is expensive.
+--   - An "interruptible" match has callouts in its pattern, at which PCRE calls us back. We then read the clock, and abort the match
+--     if the time is used up.
+-- For a short subject, we try a fast match first. If it hits its limit, or if the subject is long, we run an interruptible match.
 --
 -- The "shape" of a pattern is the result of analyzing it: whether it is anchored, how many repeats such as * and + it has, and a copy
 -- of the pattern with callouts inserted.
@@ -19,7 +21,8 @@ local _M = {}
 -- system call. So we start with the cheap wall clock, and read the CPU clock only once a request has spent this long in regexes.
 local CPU_CLOCK_AFTER_MS = 1
 local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
--- The budget of CPU time from then on. A fast match of 3 ms may come before and after it, so the total stays below 20 ms.
+-- The CPU time that a request may use once the CPU clock is being read. A fast match cannot be interrupted, and takes up to 3 ms. One may
+-- run before this budget starts and one at its end, so the total stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -33,12 +36,13 @@ local ERRORS = {
 local SHORT_SUBJECT_BYTES = 256
 -- The number of bytes that a fast match may compare: 3 ms at 2 ns per byte.
 local MAX_COMPARED_BYTES = 1500000
--- Without its JIT, PCRE recurses on the worker's stack.
+-- A prefix for patterns. Without its JIT, PCRE recurses on the worker's stack, and this limit keeps the stack from overflowing.
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
---- Compute the step limit of a fast match. PCRE applies it to each starting position, of which an anchored pattern (or the option "a")
--- has only one. In one step, each repeat may scan the whole subject. For example, "^/a.*" compares at most 2 * 256 + 5 bytes per step,
--- so its limit is 2901 steps.
+--- Compute the step limit of a fast match, so that the match compares at most MAX_COMPARED_BYTES. PCRE applies the limit to each starting
+-- position in the subject. An anchored pattern, or one with the option "a", has only one starting position. In one step, each repeat may
+-- scan the whole subject. For example, "^/a.*" has one repeat and 5 bytes, so a step compares at most (1 + 1) * 256 + 5 = 517 bytes. Its
+-- limit is 1,500,000 / 517 = 2901 steps.
 local function step_limit(pattern, options, shape)
     local anchored = shape.anchored or find(options, "a", 1, true)
     local starts = anchored and 1 or SHORT_SUBJECT_BYTES
@@ -46,7 +50,8 @@ local function step_limit(pattern, options, shape)
     return floor(MAX_COMPARED_BYTES / (starts * bytes_per_step))
 end
 
---- @tparam table deps
+--- Create a regex runner that enforces the time limit.
+-- @tparam table deps
 --   new_engine   creates the regex engine from a callback, which returns false to abort a match; see ffi/pcre.lua
 --   data_of      returns the pointer to the bytes of a subject
 --   request_key  returns a key that identifies the current request
@@ -104,7 +109,7 @@ function _M.new(deps)
         local limit = shape and step_limit(pattern, options, shape) or 0
         return { fast = limit > 0 and engine.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options) }
     end
-    local get_cache_entry = cache.new(new_cache_entry, wall)
+    local get_cache_entry = cache.new(new_cache_entry, wall) -- calls new_cache_entry for a pattern that is not cached yet
 
     -- Return the compiled form for interruptible matches. Most patterns never need it, so it is added to the entry on first use.
     local function compile_interruptible(entry, pattern, options)
@@ -140,7 +145,7 @@ function _M.new(deps)
         local entry = get_cache_entry(pattern, options)
         local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast
         local result = regex and timed_run(engine.run, regex, subject)
-        -- There was no fast match, or it has failed. Results below NO_MATCH are errors, such as hitting the step limit.
+        -- No fast match was possible, or it has ended in an error, such as hitting the step limit. Errors are the results below NO_MATCH.
         if not result or result < NO_MATCH then
             regex = compile_interruptible(entry, pattern, options)
             if not regex then

@@ -12,8 +12,8 @@
 --       regex = { { "^/api/v[12]", 3 } },
 --   } }
 --
--- There is one exception to that order: the regex "/api/v[12]" is more specific than the prefix "/api", and "outranks" it. So "/api"
--- would not be in paths.prefix, but in paths.outrankable.prefix, which only wins if no such regex matches.
+-- There is one exception to that order: a regex that is more specific than a prefix "outranks" it. For example, "/api/v[12]" outranks the
+-- prefix "/api". Such a prefix is stored in paths.outrankable.prefix instead of paths.prefix, and wins only if no such regex matches.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -36,11 +36,11 @@ local mt = { __index = _M }
 local NONE = {}
 local SLASH = byte("/")
 local STAR = byte("*")
--- Clients control the hostnames, so the cache of lookups needs limits.
+-- The limits of the cache from hostnames to hosts. They are needed because clients choose the hostnames.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
--- The fields of a pushed route that requests read, beside its backends and source. This module copies and compares them, and
--- leaves the meaning of most of them to other modules.
+-- The fields of a route that are needed to serve requests, besides its backends and its metrics label. This module only copies and compares
+-- most of them. Other modules give them their meaning.
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
@@ -50,8 +50,8 @@ local FIELDS = {
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
--- route.unavailable is true for a route that rejects all requests. It has this value for a route that must first run access checks
--- or filters. One field covers both cases, so that a request for an ordinary route needs only one test.
+-- route.unavailable is nil for an ordinary route, and true for a route that rejects all requests. It is GUARDED for a route that must first
+-- run access checks or filters. One field covers both special cases, so that an ordinary request needs only one test.
 local GUARDED = "guarded"
 
 --- Return the real route from a route that the daemon has pushed. A route with an IP allow-list or with filters arrives wrapped, as in
@@ -59,16 +59,18 @@ local GUARDED = "guarded"
 local function unwrap_route(pushed)
     local route = pushed.guarded or pushed.stepped -- the wrapper's field is `stepped` if the route has filters
     if not route then
-        pushed.needs_captures = pushed.rewrite and true
+        pushed.needs_captures = pushed.rewrite and true -- a rewrite may use the capture groups of the path's regex
         return pushed
     end
-    local has_filters = route.steps
+    local has_filters = route.steps -- the settings of the route's filters, or nil
     route.unavailable = GUARDED
     route.source = pushed.source -- the Kubernetes object that defines the route
     route.needs_captures = (route.rewrite or has_filters) and true
-    route.made_by = has_filters and pushed.source -- filters need the object, so they get a copy that compact_route does not drop
+    -- compact_route drops `source` to save memory. Filters need it, so keep it for them under the name made_by.
+    route.made_by = has_filters and pushed.source
     if has_filters and route.redirect then
-        -- The request handler would send route.redirect at once, but some filters must run first. filters.lua sends route.to_https.
+        -- This is the redirect to HTTPS. The request handler would send route.redirect at once, but some filters must run first. So move it
+        -- to route.to_https, which filters.lua sends after those filters.
         route.to_https = route.redirect
         route.redirect = nil
     end
@@ -86,12 +88,12 @@ local function prepare(pushed)
     -- Summarize the route's access checks, so that they can be compared with the checks of other routes.
     route.checks = route.unavailable == GUARDED and checks.build(route) or nil
     if #(route.backends or NONE) > 1 then
-        route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights
+        route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights, for picking a backend
     end
     return route
 end
 
---- Keep only the fields that requests need, to save memory.
+--- Keep only the fields that requests need, to save memory. `name` is the name of the route's host.
 local function compact_route(name, decoded)
     local backends = decoded.backends or NONE
     local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
@@ -154,7 +156,7 @@ end
 
 --- Add the routes to a host without duplicates, because most paths of an Ingress lead to the same backend.
 -- Routes with redirects or rewrites are never merged, because those fields are tables, which compare by identity.
--- @treturn table the new position of each pushed route, by its number
+-- @treturn table for each route's number in the JSON, its position in the host
 local function add_routes(host, decoded)
     local positions = {}
     for i, pushed in ipairs(decoded.routes) do
@@ -172,7 +174,7 @@ end
 --- Make the paths of a decoded host point to the built routes.
 -- @tparam function position_of takes a route's number in the JSON, and returns its position in the host. It is called once per path.
 local function renumber(decoded, position_of)
-    local outrankable = decoded.elder or NONE
+    local outrankable = decoded.elder or NONE -- "elder" is the JSON name of the paths that a regex may outrank
     for _, paths in ipairs({
         decoded.exact or NONE, decoded.prefix or NONE, outrankable.exact or NONE, outrankable.prefix or NONE,
     }) do
@@ -194,7 +196,8 @@ local function build_paths(decoded, build)
         index = regexes.index(decoded.regex), -- with many regexes, this skips those that cannot match
         passthrough = decoded.passthrough,
     }
-    -- LuaJIT sizes tables in powers of two. So `rest` is added only where needed: a ninth field above would double every host's table.
+    -- LuaJIT sizes tables in powers of two, so a ninth field in the constructor above would double the table of every host. That is why
+    -- `rest` is added separately, and only where it is needed.
     if decoded.rest then
         paths.rest = build(decoded.name, decoded.rest)
         paths.rest.rest = true -- marks the route as the fallback
@@ -215,7 +218,8 @@ local function sharing_key(decoded)
     if decoded.regex or decoded.passthrough or fallback_has_filters then
         return nil
     end
-    -- The letters stand for the fallback route's Redirect, Exact paths, Prefixes, and Strict-Transport-Security.
+    -- Each part of the key starts with a letter: R for the fallback route's redirect, E for an exact path, P for a prefix, and S for
+    -- Strict-Transport-Security (hsts).
     local parts = {}
     local redirect = fallback_route.redirect
     if redirect then
@@ -223,7 +227,7 @@ local function sharing_key(decoded)
     end
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
         for path, position in pairs(paths) do
-            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path -- such as "P1:4:/api"
+            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path -- "P1:4:/api" is the prefix "/api", leading to route 1
             if #parts > MAX_SHARED_PATHS then
                 return nil
             end
@@ -268,7 +272,8 @@ function _M.build_whole_host(decoded)
     return host
 end
 
---- @tparam table deps has the fields that matching.new() needs, and:
+--- Create a router.
+-- @tparam table deps has the fields that matching.new() needs, and:
 --   hosts     the collection of pushed hosts
 --   re_find   works like ngx.re.find
 --   re_match  works like ngx.re.match
@@ -372,8 +377,8 @@ function _M:closing(route, path, reading)
     return route.closings and deny_prefixes.find(self.gateway_api, route, path, reading)
 end
 
--- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
--- from ipairs.
+-- Find the longest prefix that matches whole segments of the path: "/api" matches "/api" and "/api/users", but not "/apiary".
+-- The loop is numeric, because LuaJIT compiles an early exit from such a loop, but not from ipairs.
 -- @treturn number|nil position of the route
 -- @treturn number|nil length of the prefix
 local function match_prefix(paths, path)
@@ -414,8 +419,8 @@ local function run_regex(self, host, regex, path)
     return nil, nil, err
 end
 
---- Report whether a regex outranks the prefix that matches the path. For that, the literal text at the start of the regex must be
--- longer than the prefix, not counting a trailing slash, and must match the path too.
+--- Report whether a regex outranks the prefix that matches the path. `literal` is the literal text at the start of the regex, such as
+-- "/api/v" for "/api/v[12]". It must be longer than the prefix, not counting a trailing slash, and the path must start with it.
 local function outranks_prefix(literal, prefix_length, path)
     local length_without_slash = #literal
     if byte(literal, length_without_slash) == SLASH then
@@ -438,9 +443,9 @@ end
 local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
     local index = paths.index
-    local search = index and regexes.begin(index, path)
+    local search = index and regexes.begin(index, path) -- starts a search for the regexes that may match
     local literal_prefixes = prefix_length and paths.outrankable.under -- for each regex, its literal start, such as "/api/v"
-    local lower_path = literal_prefixes and path:lower()
+    local lower_path = literal_prefixes and path:lower() -- the regexes ignore case
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
         -- Without an index, try every regex. With one, ask it for the next regex that may match.
         local position = i
@@ -495,7 +500,7 @@ function _M:match(host, path)
     if position then
         return host[position]
     end
-    if paths.rules then
+    if paths.rules then -- only Gateway API hosts have rules
         return self.gateway_api:match(host, path)
     end
     if paths.outrankable then

@@ -1,7 +1,8 @@
 --- Prometheus counters that filters increment, such as the number of requests that a policy has rejected.
--- Each series is one number in the shared metrics dict, and lives until nginx stops. Its key is the series as Prometheus writes it.
--- The keys "<family>/1", "<family>/2" and so on list the series of a family, so that a scrape need not scan the dict.
--- A family is a metric with all its series. For example, a family with one series has these keys and values:
+-- A "family" is a metric, and a "series" is that metric with one combination of label values. Each series is one number in the shared
+-- metrics dict, and lives until nginx stops. Its key is the series as Prometheus writes it.
+-- The keys "<family>/1", "<family>/2" and so on list the series of a family, so that a scrape need not scan the dict. For example, a family
+-- with one series has these keys and values:
 --
 --   headgate_proxy_tls_failures_total{reason="x"}   7, the value of the counter
 --   series of headgate_proxy_tls_failures_total     1, the length of the list
@@ -44,7 +45,8 @@ function _M.new(dict, name, ...)
         series = family .. "{" .. table.concat(labels, ",") .. "}"
     end
     return function(amount)
-        -- Add 1 first. The worker that sees the result 1 has created the series, and lists it under its family.
+        -- Add only 1 at first, and the rest of the amount below. The worker that sees the result 1 then knows that it has created the
+        -- series, and lists the series under its family.
         local value = increment(dict, series)
         local is_stored = value ~= nil
         if value == 1 then

@@ -1,9 +1,9 @@
 --- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
 -- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
 --
--- A worker announces a change by publishing an event. Events are numbered keys in the dict, and the latest number is also in
--- shared memory. Workers read that number whenever they pick a peer (1 ns), and read the events only if it has changed.
--- So the very next request already knows about another worker's ejection.
+-- A worker announces a change by publishing an event. Each event is a numbered key in the dict. The number of the latest event is also kept
+-- in a separate counter in shared memory, which takes only 1 ns to read. Workers read that counter whenever they pick a peer, and read the
+-- events only if it has changed. So the very next request already knows about another worker's ejection.
 --
 -- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
 -- workers report them only for peers that an event has asked them to "watch".
@@ -13,7 +13,8 @@
 -- A peer_key looks like "shop/web/80|10.0.0.1:8080". Besides its value, an entry of a shared dict has an integer called "flags",
 -- which is the last argument of safe_set and the second result of get. Some entries use it for a second number.
 
--- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
+-- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. A key with this extra TTL may outlive its meaning, so
+-- the code compares the time that is stored in it.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 -- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"
@@ -24,29 +25,32 @@ local _M = {}
 local mt = { __index = _M }
 
 -- The prefixes of a peer's entries in the dict. Each is followed by the peer_key.
-local EJECTED_UNTIL = "ejected/" -- flags: PAUSED, HUNG or 0
-local EJECTION_COUNT = "times/" -- flags: when the count is forgotten
-local FAILURE_COUNT = "failures/" -- flags: the time of the first failure
-local WATCHED_UNTIL = "watch/"
-local RESPONDED_AT = "responded/"
-local SILENT_SINCE = "silent since/"
-local SILENCE_COUNT = "silences/"
+local EJECTED_UNTIL = "ejected/" -- the end of the ejection; flags: PAUSED or HUNG (see below) for a silent peer, otherwise 0
+local EJECTION_COUNT = "times/" -- the number of recent ejections; flags: the time at which the count is forgotten
+local FAILURE_COUNT = "failures/" -- the number of consecutive failures; flags: the time of the first failure
+local WATCHED_UNTIL = "watch/" -- the time until which workers report the peer's successes
+local RESPONDED_AT = "responded/" -- the time of a watched peer's latest response
+local SILENT_SINCE = "silent since/" -- the time at which the peer stopped responding to probes
+local SILENCE_COUNT = "silences/" -- how often the peer was silent recently
 
 -- Consecutive failures are forgotten this long after the first of them.
 local FAILURE_SECONDS = 600
+-- The TTL of events, and of other short-lived entries.
 local EVENT_SECONDS = 60
 -- After a failure, workers watch the peer for this long, and then until their next success.
 local WATCH_SECONDS = 5
 -- A worker that is more than this many events behind does not read them one by one.
 local MAX_EVENTS = 256
--- A back-off is randomly extended by up to this fraction, so that peers that were ejected together do not return together.
+-- The duration of an ejection (its back-off) is randomly extended by up to this fraction, so that peers that were ejected together do not
+-- return together.
 local JITTER = 0.2
+-- The back-off doubles with each recent ejection, but at most this often.
 local MAX_DOUBLINGS = 20
 -- How long to remember that a peer has been silent.
 local SILENCE_SECONDS = 600
 
---- The two stages of a silent peer. At first it may only be PAUSED, as for a garbage collection, and keeps its sticky sessions.
--- Later it counts as HUNG, and loses them.
+--- The two stages of a silent peer. At first, the peer counts as PAUSED, because it may only be busy with a garbage collection, and it
+-- keeps its sticky sessions. If it stays silent, it counts as HUNG, and loses those sessions.
 _M.PAUSED = 1
 _M.HUNG = 2
 
@@ -72,7 +76,8 @@ function _M:publish(peer_key)
     end
 end
 
---- Ask all workers to report the successes of a peer.
+--- Ask all workers to report the successes of a peer. The entry outlives WATCH_SECONDS, because a worker that reads it later must still
+-- report one success.
 function _M:watch(peer_key)
     if self.dict:safe_set(WATCHED_UNTIL .. peer_key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
         self:publish(peer_key)
@@ -89,6 +94,7 @@ function _M:note_response(peer_key)
     self.dict:safe_set(RESPONDED_AT .. peer_key, self.now(), EVENT_SECONDS)
 end
 
+--- Report whether note_response was called for a peer at or after the given time.
 function _M:responded_since(peer_key, time)
     -- Each worker caches the clock, so another worker's time may be a little behind.
     local clock_skew = 0.1
@@ -115,7 +121,7 @@ function _M:record_failure(peer_key)
     if expired then
         dict:delete(dict_key)
     end
-    -- Make sure that all workers watch the peer, so that their next success resets the count. A watch that is about to end is renewed.
+    -- Make sure that all workers watch the peer, so that their next success resets the count. Renew a watch that ends within a second.
     if (self:watched_until(peer_key) or 0) < self.now() + 1 then
         self:watch(peer_key)
     end
@@ -136,7 +142,7 @@ function _M:back_off(ejection_count, policy)
     return math.min(policy.base * 2 ^ doublings, policy.max) * (1 + JITTER * self.random())
 end
 
---- How often a peer was ejected recently. The count ends after a long healthy time.
+--- Return how often a peer was ejected recently. The count is forgotten once the peer has been healthy for long enough.
 local function recent_ejections(self, peer_key)
     -- The entry's flags hold the time at which the count is forgotten.
     local ejection_count, forget_at = self.dict:get(EJECTION_COUNT .. peer_key)
@@ -156,6 +162,7 @@ function _M:eject(peer_key, policy, now)
     local ejection_count = recent_ejections(self, peer_key) + 1
     local seconds = self:back_off(ejection_count, policy)
     local ends_at = now + seconds
+    -- safe_add fails if the key exists. Either another worker has just ejected the peer, or the key is left from an earlier ejection.
     local stored, err = dict:safe_add(dict_key, ends_at, seconds + CLOCK_JUMP)
     if not stored and err == "exists" then
         local existing_end = self:ejected_until(peer_key)
@@ -175,7 +182,7 @@ function _M:eject(peer_key, policy, now)
     return ends_at, ejection_count
 end
 
---- Note that a peer has stopped responding to probes. This does not raise its back-off.
+--- Note that a peer has stopped responding to probes. This does not count as an ejection for the back-off.
 function _M:begin_silence(peer_key)
     self.dict:safe_set(SILENT_SINCE .. peer_key, self.now(), SILENCE_SECONDS + CLOCK_JUMP)
     tally(self.dict, SILENCE_COUNT .. peer_key, SILENCE_SECONDS)

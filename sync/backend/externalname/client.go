@@ -19,8 +19,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Lookup errors. Their messages contain no local ports or message IDs, so a lasting failure always looks the same and is reported only
-// once.
+// These are the errors of a lookup. Their messages contain no local ports or message IDs, so a lasting failure always looks the same and is
+// reported only once.
 var (
 	errNoSuchName      = errors.New("the name does not exist (NXDOMAIN)")
 	errNoAddresses     = errors.New("the name has neither A nor AAAA records")
@@ -37,6 +37,7 @@ const (
 	// udpSize is the EDNS(0) buffer size that we advertise. DNS Flag Day 2020 recommends it to avoid IP fragmentation.
 	udpSize = 1232
 
+	// These two values apply unless the servers come from resolv.conf, which has its own timeout and number of attempts.
 	serverTimeout  = 2 * time.Second
 	serverAttempts = 2
 	// resolvConfCacheTime is how long resolv.conf is cached, so that resolving a thousand names reads it only once.
@@ -78,7 +79,7 @@ func (c *client) lookup(ctx context.Context, name string) lookupResult {
 	if address, err := netip.ParseAddr(name); err == nil {
 		return resolveLiteral(address)
 	}
-	absoluteName, err := fqdn(name)
+	absoluteName, err := fqdn(name) // validates the name, and adds the trailing dot
 	if err != nil {
 		return lookupResult{v4: familyResult{err: err}, v6: familyResult{err: err}}
 	}
@@ -124,8 +125,9 @@ func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) fa
 		case reply.Rcode == dns.RcodeNameError:
 			return familyResult{err: errNoSuchName}
 		}
-		// The reply has no address. If it ends in a CNAME, the server may just not have followed the chain to its end. Otherwise, or if
-		// an SOA record marks the reply as final, the name has no record of this type (NODATA, RFC 2308 section 2.2).
+		// The reply has no address. If it ends in a CNAME, the server may just not have followed the chain to its end, so ask again for the
+		// CNAME's target. Do not ask again if there was no CNAME, or if an SOA record marks the reply as final. The name then has no record of
+		// this type (NODATA, RFC 2308 section 2.2), which is an empty result without an error.
 		followedCNAME := dns.CanonicalName(chainEnd) != dns.CanonicalName(name)
 		if !followedCNAME || hasSOA(reply) {
 			return familyResult{}

@@ -86,7 +86,7 @@ type nameState struct {
 	resolution *snapshot.Resolution // the published result; nil until the first lookup has finished
 	due        time.Time            // time of the next lookup
 	failures   int                  // consecutive failures, for the backoff
-	running    bool
+	running    bool                 // a lookup is in progress
 }
 
 // New returns a Resolver. It sends no queries until Run is called.
@@ -184,11 +184,11 @@ func (r *Resolver) Run(ctx context.Context) error {
 			return nil
 		case <-r.wake:
 			r.syncWantedNames(states)
-		case <-timer.C:
+		case <-timer.C: // the next iteration starts the lookups that are due
 		case found := <-results:
 			runningLookups--
-			// Drop the result if the name was removed during the lookup. If it was removed and added again, it has a new state, which is
-			// not running until its own lookup has started.
+			// Drop the result if the name was removed during the lookup, so that s is nil. If the name was also added again, s is a new state. The
+			// result is then dropped as long as that state has not started a lookup of its own.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)
@@ -254,7 +254,8 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	timer.Reset(max(time.Until(next), 0))
 }
 
-// recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
+// recordResult updates a name's state after a lookup, and schedules the next lookup. If the lookup finds no address at all, both address
+// families keep their last good addresses. If only one of the two queries fails, only that family does.
 func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
 	ttl, err := found.result.lowestTTL()

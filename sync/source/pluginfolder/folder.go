@@ -48,7 +48,7 @@ func (s *pluginState) served() *snapshot.Plugin {
 // lastGoodPath returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.
 func lastGoodPath(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
 
-// newFolder returns a folder that starts with the saved last good versions. The map has the Lua source of each plugin by its name.
+// newFolder returns a folder that starts with the saved last good versions. good has the Lua source of each plugin, by name.
 func newFolder(path string, good map[string]string) *folder {
 	f := &folder{path: path, pluginsByName: map[string]*pluginState{}}
 	for name, source := range good {
@@ -113,7 +113,8 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	// Decide whether the parsed version becomes the last good version.
 	switch {
 	case state.newest == nil: // the file is broken
-	case state.good != nil && state.good.Source == state.newest.Source: // unchanged; share the pointer, which marks it as tested
+	case state.good != nil && state.good.Source == state.newest.Source:
+		// The file has the last good version. Make both fields the same pointer, which tells hasUntested that no test is needed.
 		state.newest = state.good
 	case f.proxy == nil: // it cannot be tested, so accept it
 		state.good = state.newest
@@ -122,7 +123,7 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 		if loadErr != nil {
 			state.newest = nil
 			state.loadErr = loadErr
-		} else if responded { // otherwise the next scan tests it again
+		} else if responded { // if the proxy has not responded, the next scan tests the version again
 			state.good = state.newest
 		}
 	}

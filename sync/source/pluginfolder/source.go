@@ -24,8 +24,8 @@ const (
 	rescanInterval = 30 * time.Second
 	// retryInterval applies while the proxy has not responded to a request to test-load a plugin.
 	retryInterval = time.Second
-	// A scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may save by deleting and
-	// renaming, and the moment in between must not count as a removal.
+	// After a change event, the next scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may
+	// save a file by deleting it and renaming a new one, and the moment in between must not count as a removal.
 	quietPeriod   = 60 * time.Millisecond
 	settleTimeout = 500 * time.Millisecond
 )
@@ -42,7 +42,7 @@ type Config struct {
 type Source struct {
 	*layers.Notifier
 	config  Config
-	rescans chan chan struct{} // Run closes each received channel after its next scan
+	rescans chan chan struct{} // Rescan sends a channel here, which Run closes after its next scan
 
 	mu          sync.Mutex // guards the fields below
 	scannedOnce bool
@@ -55,7 +55,7 @@ func New(c Config) *Source {
 	return &Source{Notifier: layers.NewNotifier(), config: c, rescans: make(chan chan struct{})}
 }
 
-// Over implements layers.Layer. It returns base with the plugins added, and false until the first attempt to read the folder.
+// Over implements layers.Layer. It returns base with the plugins added. The second result is false until Run has tried to read the folder.
 func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +76,7 @@ func (s *Source) Run(ctx context.Context) error {
 	f.isBeingWritten = watcher.IsBeingWritten
 	var scanned chan struct{} // set while a caller of Rescan waits for the next scan
 	for {
-		watcher.Follow([]string{f.path})
+		watcher.Follow([]string{f.path}) // watch the folder before reading it, so that no change is missed
 		f.scan(ctx)
 		saved = s.save(saved, f.lastGoodSources())
 		s.publish(f.content())
@@ -94,7 +94,7 @@ func (s *Source) Run(ctx context.Context) error {
 		case <-time.After(wait):
 		case scanned = <-s.rescans:
 		case <-watcher.Changed():
-			watcher.Settle(ctx)
+			watcher.Settle(ctx) // waits until the events have stopped
 		}
 	}
 }

@@ -17,10 +17,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// AddressWatcher records when IP addresses are added to and removed from the lab's hosts. Tests use it to check that a virtual IP
-// address (VIP) was never on two hosts, or on none. The kernel's notifications for all hosts arrive on one netlink socket in the order
-// of the changes, so no change is missed or reordered, even on a busy machine.
-// Each host of the lab is a network namespace.
+// AddressWatcher records when IP addresses are added to and removed from the lab's hosts. Tests use it to check that a virtual IP address
+// (VIP) was never on two hosts, or on none. Each host of the lab is a network namespace. The kernel's notifications for all hosts arrive on
+// one netlink socket in the order of the changes, so no change is missed or reordered, even on a busy machine.
 type AddressWatcher struct {
 	namespace          *netns.Namespace // the watcher's own namespace, which holds the socket
 	fd                 int
@@ -164,7 +163,8 @@ func senderNamespaceID(control []byte) int32 {
 // there only to serve the existing connections, and does not announce it.
 const loopbackIndex = 1
 
-// handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
+// handleNotification records one netlink message. If host is "", the message comes from the watcher's own namespace. It is then about a
+// marker address, which Mark has added there to find out when all earlier messages have been read.
 func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
 	isAddressChange := m.Header.Type == unix.RTM_NEWADDR || m.Header.Type == unix.RTM_DELADDR
 	if !isAddressChange || len(m.Data) < unix.SizeofIfAddrmsg {
@@ -252,7 +252,7 @@ func (w *AddressWatcher) recordEvent(e Event) {
 // Events returns the events of an address since the given time.
 func (w *AddressWatcher) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 	t.Helper()
-	w.Mark(t)
+	w.Mark(t) // waits until all pending notifications have been read
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var list []Event
@@ -315,7 +315,7 @@ func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 		if e.Added {
 			holdersAfter = holders + 1
 		}
-		// Earlier events only determine the number of holders at the start.
+		// An event before since only contributes to the number of holders at the start.
 		if !e.At.Before(since) {
 			if e.Added {
 				stats.Changes++

@@ -23,7 +23,7 @@ type Announcements struct {
 
 type announcement struct {
 	ip       netip.Addr
-	hardware string
+	hardware string // the sender's MAC address
 }
 
 // bufferBytes is the size of the socket's receive buffer. It is large enough for the announcements of a thousand addresses.
@@ -76,16 +76,16 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 		default:
 		}
 		n, _, err := unix.Recvfrom(fd, b[:], 0)
-		if err != nil || n < arpBytes {
+		if err != nil || n < arpBytes { // a timeout, or a frame that is too short for ARP
 			continue
 		}
-		// The sender's MAC and IP follow the 14-byte Ethernet header and 8 bytes of ARP (RFC 826). In a gratuitous ARP, the sender's IP
-		// equals the target IP.
-		senderMAC, ip, targetIP := b[22:28], b[28:32], b[38:42]
-		if [4]byte(ip) != [4]byte(targetIP) {
+		// The sender's MAC and IP follow the 14-byte Ethernet header and 8 bytes of ARP, and then come the target's MAC and IP (RFC 826). In a
+		// gratuitous ARP, the sender's IP equals the target's IP.
+		senderMAC, senderIP, targetIP := b[22:28], b[28:32], b[38:42]
+		if [4]byte(senderIP) != [4]byte(targetIP) {
 			continue
 		}
-		key := announcement{netip.AddrFrom4([4]byte(ip)), net.HardwareAddr(senderMAC).String()}
+		key := announcement{netip.AddrFrom4([4]byte(senderIP)), net.HardwareAddr(senderMAC).String()}
 		a.mu.Lock()
 		if _, known := a.firstSeen[key]; !known {
 			a.firstSeen[key] = time.Now()

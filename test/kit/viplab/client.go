@@ -43,7 +43,7 @@ type Client struct {
 	// Only the goroutine that calls run uses these fields.
 	epoll      int
 	open       map[int]*connection // by file descriptor
-	inProgress []*connection       // the attempts in progress, the oldest first
+	inProgress []*connection       // the connections whose result is not known yet, the oldest first
 }
 
 type connection struct {
@@ -142,7 +142,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 	return c.TakeAttempts(t)
 }
 
-// MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, the attempt's result has been recorded.
+// MaxAttemptTime is the longest that an attempt of NewClient can take, with a margin. After that time, its result has been recorded.
 const MaxAttemptTime = attemptTimeout + 50*time.Millisecond
 
 // run is the event loop. It handles all connections on the one thread that has entered the client's network namespace.
@@ -160,7 +160,7 @@ func (c *Client) run() error {
 	}()
 	events := make([]unix.EpollEvent, 64)
 	finishing := false
-	for next := time.Now(); ; {
+	for next := time.Now(); ; { // next is the time at which the next attempt is due
 		select {
 		case <-c.abortAttempts:
 			return nil
@@ -267,7 +267,7 @@ func (c *Client) send(conn *connection) {
 	}
 }
 
-// expire ends the attempts that have taken too long, removes all ended attempts from the queue, and advances completeUntil.
+// expire ends the attempts that have taken too long, removes all ended attempts from c.inProgress, and advances c.completeUntil.
 func (c *Client) expire() {
 	now := time.Now()
 	for _, conn := range c.inProgress {
@@ -321,8 +321,7 @@ type Damage struct {
 	Attempts, Failed int
 	// Refused counts the failed attempts that ended with an error instead of a timeout.
 	Refused int
-	// Outage is the time from the start of the first failed attempt until the first success after the last failure. It is 0 if nothing
-	// failed.
+	// Outage is the time from the start of the first failed attempt until the first success after the last failure. It is 0 if nothing failed.
 	// If the service never recovered, Outage runs to the end of the last attempt, and StillFailing is true.
 	Outage       time.Duration
 	StillFailing bool

@@ -62,8 +62,8 @@ func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 func (h *Host) proxyTime() (time.Time, error) {
 	var proxyNow time.Time
 	err := h.Namespace.Do(func() error {
-		hostPort := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), 80).String()
-		conn, err := net.DialTimeout("tcp", hostPort, time.Second) //nolint:noctx // has a timeout
+		hostPort := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), 80).String() // the host's own IP address
+		conn, err := net.DialTimeout("tcp", hostPort, time.Second)                 //nolint:noctx // has a timeout
 		if err != nil {
 			return err
 		}
@@ -86,9 +86,9 @@ func (h *Host) proxyTime() (time.Time, error) {
 	return proxyNow, err
 }
 
-// setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other
-// hosts would take that for a failure. The new code goes into unused memory. Memory that the running process may be using is
-// changed only by single writes of eight bytes, so that the process does not see a half-written value.
+// setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other hosts
+// would take that for a failure. The new code goes into unused memory. Memory that the running process may be using is changed only by
+// single writes of eight bytes, so that the process does not see a half-written value.
 func setClock(pid int, offset time.Duration) (err error) {
 	base, image, err := readVDSO(pid)
 	if err != nil {
@@ -103,6 +103,7 @@ func setClock(pid int, offset time.Duration) (err error) {
 		_, err := memory.WriteAt(data, base+int64(position))
 		return err
 	}
+	// The patch is at the end of the vDSO. It starts with a marker, followed by the offset; see clockPatchSize for the layout.
 	patchStart := len(image) - clockPatchSize
 	if !bytes.HasPrefix(image[patchStart:], []byte(clockPatchMarker)) {
 		if err := installClockPatch(image, patchStart, write); err != nil {
@@ -165,7 +166,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 		return fmt.Errorf("vDSO: %w", err)
 	}
 	offsetPosition := patchStart + len(clockPatchMarker)
-	codePosition := offsetPosition + 8
+	codePosition := offsetPosition + 8 // the offset has eight bytes
 	if err := write(patchStart, []byte(clockPatchMarker)); err != nil {
 		return err
 	}
@@ -174,6 +175,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 		if originalPosition == 0 {
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
+		// Assemble the replacement, with the address of the clock offset between its two parts.
 		code := appendRel32(replacement.beforeOffsetAddress, codePosition, offsetPosition)
 		code = append(code, replacement.afterOffsetAddress...)
 
@@ -217,8 +219,10 @@ type vdsoFunction struct {
 
 // clockFunctions returns amd64 machine code for the three vDSO functions that read the wall clock. Each makes the system call and adds
 // the offset to the seconds.
-// A function gets its first two arguments in rdi and rsi, and returns its result in rax. The seconds are the first field of both
-// struct timespec and struct timeval.
+//
+// A function gets its first two arguments in rdi and rsi, and returns its result in rax. The seconds are the first field of both struct
+// timespec and struct timeval. clock_gettime adds the offset only for the two wall clocks, CLOCK_REALTIME (0) and CLOCK_REALTIME_COARSE
+// (5).
 func clockFunctions() map[string]vdsoFunction {
 	return map[string]vdsoFunction{
 		"__vdso_clock_gettime": {beforeOffsetAddress: []byte{

@@ -34,6 +34,7 @@ func Block(t testing.TB, n *netns.Namespace, traffic ControlTraffic) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
 	if err := f.withNftables(func(c *nftables.Conn) error {
+		// The chain sees each packet that arrives on Interface, the only network interface of the namespace.
 		priority := nftables.ChainPriority(0)
 		f.table = c.AddTable(&nftables.Table{Name: "lab", Family: nftables.TableFamilyNetdev})
 		f.chain = c.AddChain(&nftables.Chain{
@@ -85,6 +86,7 @@ func BlockBoth(t testing.TB, a, b *Host, traffic ControlTraffic) []*Firewall {
 
 // matchExpressions returns the nftables expressions that match a kind of traffic, with one list for each rule.
 func matchExpressions(traffic ControlTraffic) [][]expr.Any {
+	// equal returns a match that loads a value of the packet into register 1, and compares the register with data.
 	equal := func(load expr.Any, data ...byte) []expr.Any {
 		return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data}}
 	}
@@ -99,6 +101,7 @@ func matchExpressions(traffic ControlTraffic) [][]expr.Any {
 	const typeOffset, typeBytes = 12, 2
 	rawHeartbeats := equal(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: typeOffset, Len: typeBytes}, 0x88, 0xb5)
 	all := [][]expr.Any{rawHeartbeats}
+	// Add one rule for each combination of TCP or UDP, headgate's two ports, and the direction.
 	for _, number := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		for _, port := range []uint16{gossipPort, heartbeatPort} {
 			for _, offset := range []uint32{0, 2} { // offsets of the source port and the destination port

@@ -42,7 +42,7 @@ type Config struct {
 	Router Software
 	// Subnets gives each host a link and a subnet of its own to the router, instead of one Ethernet.
 	Subnets bool
-	// Advertisements is the value of bgp.advertisements; without it all hosts announce everything.
+	// Advertisements is the value of bgp.advertisements in the hosts' configuration. If it is empty, all hosts announce all VIPs.
 	Advertisements string
 	// PeerSettings holds extra keys for the router's entry in bgp.peers. With "bfd: true", the router runs BFD too.
 	PeerSettings string
@@ -99,7 +99,7 @@ func New(t testing.TB, c Config) *Lab {
 	if c.Router == "" {
 		l.connect(t, l.Client, clientNumber)
 	} else {
-		l.addRouter(t)
+		l.addRouter(t) // connects the client to the router instead of to the hosts' Ethernet
 	}
 	for i, name := range c.Hosts {
 		l.Hosts = append(l.Hosts, newHost(t, l, name, i+1))
@@ -305,8 +305,8 @@ func sleepPollInterval() {
 	time.Sleep(pollInterval) // the observed processes and the kernel do not signal changes
 }
 
-// checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet.
-// In a lab without VIPs, the first host stands in for the owner.
+// checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet. If several hosts announce that VIP by
+// BGP, it returns the first of them. In a lab without VIPs, it returns the first host.
 func (l *Lab) checkSettled() (*Host, string) {
 	ownersByVIP := map[string][]string{}
 	running := 0
@@ -333,7 +333,7 @@ func (l *Lab) checkSettled() (*Host, string) {
 			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, alive, running, status.Ready, status.Health)
 		}
 		for _, v := range status.VIPs {
-			servingHosts := v.ServingHosts()
+			servingHosts := v.ServingHosts() // the VIP's owner or, with ECMP, all hosts that announce it
 			reportedByOthers, reported := ownersByVIP[v.Name]
 			isMoving := v.Successor != ""
 			hostsDisagree := reported && !slices.Equal(reportedByOthers, servingHosts)

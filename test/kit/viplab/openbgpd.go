@@ -29,6 +29,7 @@ router-id 203.0.113.254
 func (r *Router) runOpenBGPD(t testing.TB) {
 	t.Helper()
 	config := r.writeConfig(t, "openbgpd", fmt.Sprintf("socket %q\n%s", r.path(openBGPDSocket), openBGPDConfig))
+	// startDaemon waits until the control socket exists. The second "sh" is the script's $0, so "$@" is the command line of bgpd.
 	r.startDaemon(t, openBGPDSocket, "unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run && mkdir /run/openbgpd && exec "$@"`, "sh",
 		"/usr/sbin/bgpd", "-d", "-v", "-f", config)
 }

@@ -167,8 +167,8 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	h.proxy = h.Run(t, "proxy", command...)
 }
 
-// spawnUpgradableProxy starts nginx so that UpgradeProxy works. nginx refuses a binary upgrade while its parent process is alive.
-// Its parent is therefore a shell, which writes nginx's PID to a file, and exits once the control socket exists.
+// spawnUpgradableProxy starts nginx so that UpgradeProxy works. nginx refuses a binary upgrade while its parent process is alive. So a
+// short-lived shell starts nginx, writes its PID to a file, and exits once nginx's control socket exists.
 func (h *Host) spawnUpgradableProxy(t testing.TB, command []string) {
 	t.Helper()
 	pidFile := filepath.Join(h.dir, "master.pid")
@@ -216,7 +216,8 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	oldMaster, oldWorkers := h.masterPID, labhost.Children(h.masterPID)
 	h.signalMaster(t, oldMaster, syscall.SIGUSR2)
-	// The old master starts the new master as a child process. Unlike a worker, that child soon has children of its own.
+	// The old master starts the new master as a child process. Unlike a worker, that child soon has children of its own. The loop ends when it
+	// has found that child and stored it in h.masterPID.
 	for deadline := time.Now().Add(WaitTimeout); h.masterPID == oldMaster; sleepPollInterval() {
 		for _, pid := range labhost.Children(oldMaster) {
 			if !slices.Contains(oldWorkers, pid) && len(labhost.Children(pid)) > 0 {

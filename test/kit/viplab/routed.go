@@ -20,9 +20,11 @@ const (
 // routerNumber is the last part of the router's IP addresses on the Ethernet segment that it shares with the hosts.
 const routerNumber = 254
 
-// addRouter creates the router, connects the client to it, and configures every host as a BGP neighbor.
-// With config.Subnets, each host has its own link and subnet to the router. Otherwise the router joins the hosts' Ethernet segment.
-// Each machine has a number that determines its IP addresses. The hosts are numbered from 1.
+// addRouter creates the router, connects the client to it, and configures every host as a BGP neighbor. With l.config.Subnets, each host
+// later gets its own link and subnet to the router. Otherwise the router joins the hosts' Ethernet segment.
+//
+// Each machine has a number that determines its IP addresses. The hosts are numbered from 1, and gossipAddress returns a host's own
+// address.
 func (l *Lab) addRouter(t testing.TB) {
 	t.Helper()
 	r := NewRouter(t, l.config.Router)
@@ -39,7 +41,8 @@ func (l *Lab) addRouter(t testing.TB) {
 	}
 }
 
-// gateways returns the router addresses that the host with the given number uses as its default gateways.
+// gateways returns the router addresses that the host with the given number uses as its default gateways. Only the fields Router4 and
+// Router6 of the result matter.
 func (l *Lab) gateways(number int) Subnet {
 	if l.config.Subnets {
 		return SubnetOf(number)

@@ -27,7 +27,7 @@ type Software string
 const (
 	FRR  Software = "frr"
 	BIRD Software = "bird"
-	// OpenBGPD has no BFD. Debian 12's build puts no routes into the kernel, so it forwards nothing by itself.
+	// OpenBGPD has no BFD. Debian 12's build puts no routes into the kernel, so a router with OpenBGPD forwards no traffic by itself.
 	OpenBGPD Software = "openbgpd"
 )
 
@@ -67,7 +67,8 @@ func (n Neighbor) Name() string { return cmp.Or(n.Port, n.Address.String()) }
 func NewRouter(t testing.TB, software Software) *Router {
 	t.Helper()
 	n := netns.New(t)
-	// Hash policy 1 includes the ports in the ECMP hash, so that the connections of a single client are spread over the next hops.
+	// Enable forwarding, and set the hash policy to 1. That policy includes the ports in the ECMP hash, so that the connections of a single
+	// client are spread over the next hops.
 	for _, key := range []string{
 		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
 	} {
@@ -87,6 +88,7 @@ func NewRouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
 	return &Router{Namespace: n, ASN: RouterASN, software: software, machine: machine}
 }
 
+// birdConfig is the configuration template of BIRD. Like the templates below, it is rendered with a Router as its data.
 const birdConfig = `log stderr all;
 router id 203.0.113.254;
 protocol device {}
@@ -174,6 +176,7 @@ func (r *Router) Start(t testing.TB) {
 // runFRR starts one of FRR's daemons. The daemon gets a private /var/tmp/frr, because it leaves log buffers there when it is killed.
 func (r *Router) runFRR(t testing.TB, daemon, config string, extraArgs ...string) {
 	t.Helper()
+	// The last "sh" is the script's $0, so "$@" is the daemon's command line.
 	withPrivateTempDir := []string{
 		"unshare", "--mount", "sh", "-c", `mkdir -p /var/tmp/frr && mount -t tmpfs none /var/tmp/frr && exec "$@"`, "sh",
 	}
@@ -264,7 +267,8 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 			continue
 		}
 		prefix := netip.MustParsePrefix(route.Dst.String())
-		// A route has its next hops either in MultiPath or, if there is only one, in its own fields. The unused form yields no address.
+		// A route with several next hops has them in MultiPath, and a route with one has it in its own fields. Go through both forms. The form
+		// that the route does not use yields no valid address.
 		singleHop := &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}
 		for _, hop := range append(route.MultiPath, singleHop) {
 			if via, hasVia := hop.Via.(*netlink.Via); hasVia { // a next hop of another family, such as IPv6 for an IPv4 route

@@ -78,7 +78,7 @@ func (l *Lab) MoveAllVIPs(t testing.TB, target *Host) {
 		if !ownsAll || status.Services == nil {
 			return false
 		}
-		replicas := status.Services.Copies.Hosts
+		replicas := status.Services.Copies.Hosts // the hosts to which target copies its connection tracking entries
 		for _, replica := range replicas {
 			if !replica.InSync {
 				return false
@@ -99,7 +99,7 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
 	known := map[string]bool{} // by flowKeyOf
 	err := h.Namespace.Do(func() error {
-		noYield := func() {} // the test has no urgent work to run during a long listing
+		noYield := func() {} // conntrack calls this during a long listing, to let urgent work run; the test has none
 		table, err := conntrack.Open(noYield)
 		if err != nil {
 			return err
@@ -176,12 +176,14 @@ func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int)
 	return s
 }
 
-// WithDirectReturn enables direct server return (DSR) for a service. The address of each pod also serves as the address of its node.
+// WithDirectReturn enables direct server return (DSR) for a service: responses go from the pod's node to the client, and bypass the edge
+// host. The address of each pod also serves as the address of its node.
 func WithDirectReturn(s forward.Service) forward.Service {
 	s.Direct = &forward.Direct{On: true, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, p := range s.Peers {
 		nodeIP := p.Address.Addr()
-		// If a node fails a DSR probe, the edge host tries a normal connection to this endpoint, to find out whether DSR is the cause.
+		// Controls has one endpoint for each node. If a node fails a DSR probe, the edge host tries a normal connection to this endpoint, to find
+		// out whether DSR is the cause.
 		s.Direct.Controls[nodeIP] = p.Address
 		// A node has no port, because DSR passes the packets on unchanged.
 		s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(nodeIP, 0), Weight: p.Weight})
@@ -245,7 +247,7 @@ func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// Push sends a word to all clients without waiting for a request.
+// Push makes the pods send a line with one word to all their clients, without waiting for a request.
 func (p *Pods) Push(word string) {
 	for _, write := range p.clients.Range {
 		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client

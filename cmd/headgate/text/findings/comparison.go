@@ -45,6 +45,8 @@ func Comparison(w io.Writer, report compare.Report) error {
 	for _, note := range report.Notes {
 		p.AddLine("note", "%s", note)
 	}
+	// The next two entries appear when two Kubernetes clusters are compared. They show the requests and the routes that proved nothing about
+	// the new cluster.
 	if report.Unselected > 0 {
 		p.AddLine("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", report.Unselected)
 	}

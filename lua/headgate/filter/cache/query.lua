@@ -14,10 +14,10 @@ const uint8_t *headgate_find_byte(const void *text, int byte, size_t length) __a
 --- The kinds of a parameter, such as "page" (PLAIN), "api_key" (CREDENTIAL) or "X-Amz-Signature". A higher number is stricter.
 _M.PLAIN, _M.CREDENTIAL, _M.SIGNATURE = 0, 1, 2
 
--- The patterns match the end of a name in lower case, so "api_key" counts and "keyword" does not.
--- S3, Google Cloud Storage and CloudFront use a "signature", Azure and Swift a "sig", nginx's
--- secure_link "expires", Akamai "hdnts" or "hdnea", and Cloudflare "verify". "%f[%w]" matches the start of a word, so "url_sign"
--- counts and "design" does not.
+-- These patterns are matched against a parameter's name in lower case. Most match its end, so "api_key" counts and "keyword" does not.
+-- "%f[%w]" matches the start of a word, so "url_sign" counts and "design" does not.
+-- The signature names come from these products: S3, Google Cloud Storage and CloudFront use "signature", Azure and Swift use "sig", nginx's
+-- secure_link uses "expires", Akamai uses "hdnts" or "hdnea", and Cloudflare uses "verify".
 local SIGNATURES = {
     "signature$", "%f[%w]sig$", "%f[%w]sign$", "hmac$", "expires$", "expiry$", "^exp$", "^hdnts$",
     "^hdnea$", "^verify$",
@@ -30,7 +30,7 @@ local CREDENTIALS = {
 local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
 local QUESTION_MARK, AMPERSAND, EQUALS = ("?&="):byte(1, 3)
 
-local kinds, cached_count = {}, 0
+local kinds, cached_count = {}, 0 -- that cache, by the percent-encoded name, and the number of its entries
 
 local function matches_any(name, patterns)
     for _, pattern in ipairs(patterns) do

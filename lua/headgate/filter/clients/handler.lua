@@ -63,8 +63,9 @@ local function access(verdicts, conf, r)
     end
 end
 
---- Report whether an authentication subrequest may skip this filter. If the annotation auth-url points to a route of this same gateway,
--- the subrequest runs none of that route's filters. That is safe for this filter if the client of the original request `r` would pass it.
+--- Report whether an authentication subrequest may skip this filter. The annotation auth-url can point to a route of this same gateway, and
+-- the subrequest then runs none of that route's filters. Skipping this filter is safe if the client of the original request `r` would pass
+-- it anyway. `conf` is this filter's configuration on the route that auth-url points to.
 -- The unused parameters are this filter's configuration on the original route, and the subrequest's path.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
@@ -80,7 +81,8 @@ function _M.new(pdk)
     local verdicts = pdk.verdicts
     return {
         access = function(conf, r) return access(verdicts, conf, r) end,
-        early = function() return true end, -- the router may run this filter on its fast path
+        -- True promises that this filter needs no later hook and adds no header, so the router may run it directly, which is faster.
+        early = function() return true end,
     }
 end
 

@@ -1,6 +1,6 @@
---- Implements the annotations custom-http-errors and default-backend (errorpages.Filter in Go). Another upstream, conf.upstream, serves
--- the error pages for the listed statuses. With conf.standby, it also replaces a backend that has no endpoints. It receives the same
--- X-Code and similar headers as in ingress-nginx.
+--- Implements the annotations custom-http-errors and default-backend (errorpages.Filter in Go). The upstream conf.upstream serves the error
+-- pages for the statuses in conf.statuses. conf.standby is true if that upstream comes from default-backend. It then also serves the
+-- route's requests while the route's backend has no endpoints. As in ingress-nginx, headers such as X-Code describe the error to it.
 --
 -- The gateway calls these hooks with the filter's settings `conf` and, except for build, the request `r` (see docs/internals/pdk.md):
 --   build   once, before the settings are first used
@@ -27,14 +27,16 @@ function _M.statuses(text)
     return set
 end
 
---- A `header` hook that restores the real status where nginx reports a 502, for example 504 after a timeout. It is needed in nginx
--- locations that intercept errors, but neither 502 nor 504 (writeErrorPages in gateway/nginxconf).
+--- A `header` hook that restores the real status of a response. nginx reports 502 whenever the balancer gives up, even if the status should
+-- be 504 because of a timeout. A separate error handler normally corrects that. This hook covers the nginx locations that lack the handler,
+-- because they intercept backend errors, but neither 502 nor 504 (see writeErrorPages in gateway/nginxconf).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)
     end
 end
 
+--- Create the filter's hooks. `pdk` (plugin development kit) holds the services that the gateway offers to filters.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get -- get(name) reads an nginx variable
     local hooks = { header = _M.correct_status }
@@ -56,8 +58,8 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        -- r.intercepts is the set of statuses that get an error page. A configuration snippet may already have filled it in, and
-        -- its set includes this filter's statuses.
+        -- r.intercepts is the set of statuses that get an error page. If a configuration snippet has already set it, keep the snippet's
+        -- set, which includes this filter's statuses.
         r.intercepts = r.intercepts or conf.intercepts
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
@@ -95,11 +97,11 @@ function _M.new(pdk)
         -- divert lets the upstream `id` respond to a request for the URI `target`. It returns false if access control forbids that.
         return r:divert({
             id = conf.upstream, target = args == "" and "/" or "/?" .. args,
-            -- conf.guarded means that some route protects this Service with access control. Such a Service must not receive a request
-            -- that the gateway has denied.
+            -- conf.guarded means that some route protects the Service of conf.upstream with access control. Such a Service must not receive
+            -- a request that the gateway has denied.
             protected = conf.guarded,
-            -- Without default-backend, the upstream is the errorBackend from the administrator's configuration. That backend may
-            -- serve its pages without any access checks.
+            -- If conf.standby is false, conf.upstream is the errorBackend from the administrator's configuration. That backend may serve
+            -- its pages without any access checks.
             of_administrator = not conf.standby,
         })
     end

@@ -36,9 +36,11 @@ local handshakes = listener_handshakes.new({
 -- The ClientHello handler is built from up to three layers: passthrough, ACME and session tickets. The layer added last runs first.
 local on_client_hello
 
--- config.passthrough is the Unix socket of the stream process. It is set whenever the server name in the ClientHello matters,
--- for example because a host uses TLS passthrough or a Gateway verifies client certificates.
+-- The passthrough layer. config.passthrough is the Unix socket of the stream process. It is set whenever nginx must act on the server name
+-- in the ClientHello, for example because a host uses TLS passthrough or a Gateway verifies client certificates.
 if config.passthrough then
+    -- Both of the next two functions hand a connection to the stream process. The first does so if the server name belongs to a host with
+    -- TLS passthrough. The second does so for a given TLS listener of a Gateway.
     local pass_through_ingress_host = passthrough.new({
         ngx = ngx, router = router, state = state, socket = config.passthrough,
         reserved = config.reserved, -- the hostname and namespace of headgate's dashboard
@@ -50,7 +52,8 @@ end
 --- Report whether a hostname belongs to a different Ingress class than the address that the client connected to.
 local function belongs_to_other_class(name)
     local stamp = state:stamp()
-    -- in_use is false if there are no Gateways and no classes with their own addresses. A port describes a local address and port.
+    -- `port` describes the local address and port of the connection. It is only looked up if listeners:in_use() says that there is a
+    -- Gateway, or an Ingress class with its own addresses. withholds() is true if the hostname must not be served there.
     local port = listeners:in_use(stamp) and listeners:port(connection.destination())
     return listeners:withholds(port, name, stamp)
 end
@@ -71,7 +74,7 @@ end
 --- The ssl_client_hello_by_lua handler, or nil if none of the three layers is needed.
 _M.pass_through = on_client_hello
 
---- The ssl_certificate_by_lua handler.
+--- The ssl_certificate_by_lua handler. certificates.of_host chooses the certificate where no Gateway listener does.
 _M.choose_certificate = handshakes.certificate(certificates.of_host)
 
 --- The content_by_lua handler for clients whose certificate nginx has rejected. The callback finds the request's route.

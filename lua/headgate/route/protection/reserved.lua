@@ -13,11 +13,11 @@ local function namespace_of(route)
     return namespace or match(route.label or "", "\n([^/\n]*)/")
 end
 
---- @tparam table router
+--- Wrap a router, so that a request for the reserved hostname matches only routes of the permitted namespace.
+-- @tparam table router
 -- @tparam table|nil reserved has the reserved `host` and the `namespace` that may serve it
 -- @tparam function get reads variables of nginx
--- @treturn table a router that finds no route of another namespace for that host; without a
---   reserved host, the original router
+-- @treturn table the wrapper, or the original router if no hostname is reserved
 function _M.router(router, reserved, get)
     if not reserved then
         return router
@@ -33,9 +33,11 @@ function _M.router(router, reserved, get)
     return setmetatable({ match = match_unless_reserved }, { __index = router, __newindex = router })
 end
 
---- Report whether a host may use TLS passthrough for a server name. The reserved name needs an exact host, not a wildcard.
+--- Report whether a host may use TLS passthrough for a server name. If the server name is the reserved hostname, only a host with exactly
+-- that name may. For example, "*.example.com" may not take the connections for a dashboard at "edge.example.com".
+-- @tparam table|nil reserved as for router()
 -- @tparam string name the server name (SNI) that the client has sent
--- @tparam table host the host that matches this name; host.name may be a wildcard, such as "*.example.com"
+-- @tparam table host the router's entry that matches this name; host.name may be a wildcard
 function _M.passes(reserved, name, host)
     return not reserved or name ~= reserved.host or host.name == name
 end

@@ -20,7 +20,7 @@ local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5 -- seconds
 local PROBE_INTERVAL_WHILE_UP, PROBE_INTERVAL_WHILE_DOWN = 2, 5 -- seconds
 -- A session is refreshed at least this often, so a user whom the provider blocks soon loses access.
 local MAX_REFRESH_SECONDS = 300
--- The proxy that created a session refreshes it after this fraction of the refresh interval.
+-- The edge host that created a session refreshes it early, after this fraction of the refresh interval; see schedule().
 local EARLY_REFRESH_FRACTION = 0.75
 -- If the userinfo endpoint has failed, the provider is asked again this soon.
 local USERINFO_RETRY_SECONDS = 10
@@ -119,7 +119,8 @@ local function rejects_client_credentials(response)
     return response.status == 401 or code == "invalid_client" or code == "unauthorized_client"
 end
 
---- Return after how many seconds the provider must confirm a session again, by a refresh or a recheck.
+--- Return after how many seconds the provider must confirm a session again, by a refresh or a recheck. `tokens` is the response of the
+-- token endpoint.
 local function seconds_until_confirmation(conf, refresh_token, tokens)
     local expires_in = tonumber(tokens.expires_in)
     if not expires_in or expires_in < 1 then
@@ -132,7 +133,8 @@ local function seconds_until_confirmation(conf, refresh_token, tokens)
     return math.max(MIN_RECHECK_SECONDS, recheck_seconds)
 end
 
---- @tparam table deps
+--- Create the OAuth client.
+-- @tparam table deps
 --   providers: looks up identity providers and calls their endpoints (provider.lua)
 --   dict: a dict that all workers share
 --   proxy: a name that identifies this proxy, which is the nginx of one gateway host
@@ -141,8 +143,8 @@ function _M.new(deps)
     local identity = identities.new(providers)
     local self = {}
 
-    --- Return the provider if it is reachable, or else nil. The headgate daemon would notice an outage only minutes later, so this
-    -- function probes the JWKS endpoint itself. Errors of the other endpoints do not mark the provider as down: those calls contain
+    --- Return the provider if it is reachable, or else nil. The headgate daemon would notice an outage only minutes later, so this function
+    -- probes the JWKS endpoint itself. Errors of the other endpoints do not mark the provider as down. The calls to those endpoints contain
     -- input from a visitor, such as an authorization code, so a visitor could provoke the errors.
     -- @treturn table|nil
     function self.reachable_provider(conf, r)
@@ -218,8 +220,9 @@ function _M.new(deps)
 
     --- Schedule the next refresh of a session, and return the session.
     --
-    -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. So this proxy goes first.
-    -- With seconds = 300, it refreshes after 225 s (session.due), and other proxies only after 300 s (session.late).
+    -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. To keep two proxies from
+    -- using the token at the same time, this proxy refreshes first. With seconds = 300, it refreshes after 225 s (session.due), and other
+    -- proxies only after 300 s (session.late).
     function self.schedule(session, seconds)
         local now = ngx.now()
         session.proxy = deps.proxy
@@ -247,8 +250,8 @@ function _M.new(deps)
             began = previous.began,
             checked = math.floor(ngx.now()), -- when the provider last confirmed the user
             claims = user.claims,
-            info = user.extra_claim_names, -- the claims that did not come from the ID token
-            doubted = user.userinfo_rejected_since,
+            info = user.extra_claim_names, -- the names of the claims that did not come from the ID token
+            doubted = user.userinfo_rejected_since, -- since when the userinfo endpoint has been rejecting the calls, or nil
             token = refresh_token,
             domain = previous.domain, -- the cookie's domain, or nil if it is for one host
         }
