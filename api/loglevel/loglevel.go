@@ -69,7 +69,7 @@ const maxBodyBytes = 256
 func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method {
-		case http.MethodGet: // The response is written below.
+		case http.MethodGet: // There is nothing to change. The response is written after the switch.
 		case http.MethodPut:
 			var wanted Answer
 			body := http.MaxBytesReader(w, r.Body, maxBodyBytes)

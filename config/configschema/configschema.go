@@ -21,7 +21,7 @@ func JSONSchema() map[string]any {
 	g := generator{keys: map[string]config.Key{}, defaults: config.Default()}
 	for _, key := range config.Keys() {
 		g.keys[key.Name] = key
-		g.keys[config.FormerName(key.Name)] = key
+		g.keys[config.FormerName(key.Name)] = key // a renamed key is still accepted under its old name
 	}
 	schema := g.describeSection(reflect.TypeFor[config.Config](), "")
 	schema["$schema"] = "http://json-schema.org/draft-07/schema#"
@@ -42,7 +42,8 @@ func (g generator) describeType(t reflect.Type, path string) map[string]any {
 		return g.describeType(t.Elem(), path)
 	case t == reflect.TypeFor[config.Duration]():
 		return map[string]any{"type": "string", "pattern": durationPattern}
-	case t == reflect.TypeFor[config.Size](): // the only size without a unit is the number 0
+	case t == reflect.TypeFor[config.Size]():
+		// A size is a string such as "32MiB". YAML reads a plain 0 as a number, so that one integer is allowed too.
 		return map[string]any{"type": []string{"string", "integer"}, "pattern": sizePattern, "minimum": 0, "maximum": 0}
 	case t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[config.Config]().PkgPath():
 		return g.describeSection(t, path+".")
@@ -56,6 +57,8 @@ func (g generator) describeType(t reflect.Type, path string) map[string]any {
 	return map[string]any{"type": "string"} // includes structs of other packages, such as netip.Addr
 }
 
+// describeSection returns the schema of a struct. keyPrefix is the section's key with a trailing dot, such as "proxy.", or "" for the top
+// level.
 func (g generator) describeSection(t reflect.Type, keyPrefix string) map[string]any {
 	properties := map[string]any{}
 	for field := range t.Fields() {
@@ -71,7 +74,8 @@ func (g generator) describeSection(t reflect.Type, keyPrefix string) map[string]
 	return map[string]any{"type": "object", "properties": properties, "additionalProperties": false}
 }
 
-// addConstraints translates the struct tags "enum" and "range". JSON Schema cannot express the range of a size or a duration.
+// addConstraints translates the struct tags "enum" and "range", such as range:"1–100" (with an en dash). It skips the range of a size or
+// a duration, which JSON Schema cannot express.
 func addConstraints(property map[string]any, field reflect.StructField) {
 	isInteger := field.Type.Kind() == reflect.Int
 	parse := func(text string) any {
@@ -103,6 +107,7 @@ func (g generator) addDocumentation(property map[string]any, path string) {
 		property["description"] = "The former name of `" + key.Name + "`."
 		return
 	}
+	// key.Change says how a new value is applied, such as "reload" or "restart".
 	property["description"] = key.Description() + "\n\nValues: " + key.Values + ". A change needs a " + string(key.Change) + "."
 	if value := reflect.ValueOf(g.defaults.Value(path)); !value.IsZero() {
 		property["default"] = value.Interface()

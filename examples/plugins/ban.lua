@@ -1,7 +1,7 @@
 -- Bans a client IP that gets too many error responses, as fail2ban does. That stops password guessing
 -- and scans for well-known files. Each gateway host keeps its own counters.
 --
--- `r` is the request. r:count(key) reads a counter. r:count(key, amount, seconds) adds to the counter
+-- `r` is the request, and r.client is its client IP. r:count(key) reads a counter. r:count(key, amount, seconds) adds to the counter
 -- and returns its new value. The counter expires `seconds` after it was created.
 return {
     schema = {

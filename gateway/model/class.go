@@ -43,7 +43,7 @@ func (all Classes) At(address netip.Addr) ClassName {
 	return ""
 }
 
-// ReachedBy is like At, but also knows the published addresses.
+// ReachedBy returns the class that clients reach at an address. Unlike At, it also accepts a class's Published addresses.
 func (all Classes) ReachedBy(address netip.Addr) ClassName {
 	for _, c := range all {
 		if slices.Contains(c.Published, address) {
@@ -58,7 +58,7 @@ func (c Class) Listeners(all []Listener) []Listener {
 	var own []Listener
 	for _, l := range all {
 		for _, address := range c.Addresses {
-			// OpenedBy is set for a listener that exists only because a Gateway needs it.
+			// Skip a listener that exists only because a Gateway needs it, which OpenedBy shows.
 			if at := netip.AddrPortFrom(address, l.Address.Port()); l.OpenedBy == "" && l.Covers(at) {
 				narrowed := l
 				narrowed.Address = at

@@ -11,8 +11,9 @@ type Closing struct {
 	// Host and Port limit the closing to one hostname, which may be a wildcard, and to one port. Zero values match everything.
 	Host HostName `json:",omitempty"`
 	Port uint16   `json:",omitempty"`
-	// Match is the match of the protecting rule. Except has the matches of the rules that take precedence over that rule.
-	// Regexes are evaluated like the regex paths of an Ingress.
+	// Match is the match of the rule that requires the check, such as the prefix /admin. Except has the matches of the rules that take
+	// precedence over that rule, such as a public /admin/health. Requests that match one of those are not rejected. Regexes are evaluated like
+	// the regex paths of an Ingress.
 	Match  Match
 	Except []Match `json:",omitempty"`
 	// For is the object that requires the check.

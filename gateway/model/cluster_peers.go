@@ -12,7 +12,8 @@ type ClusterPeers struct {
 	TrafficFraction float64
 }
 
-// Healthy reports whether the cluster has a peer that is neither down nor draining.
+// Healthy reports whether the cluster has a peer that is neither down nor draining. All its Peers have the same rank, so the first one
+// decides.
 func (c *ClusterPeers) Healthy() bool { return len(c.Peers) > 0 && c.Peers[0].rank() == 0 }
 
 // rank orders peers by how fit they are for a new connection: 0 is healthy, 1 is draining, 2 is down, and 3 is both.
@@ -27,8 +28,9 @@ func (p Peer) rank() int {
 	return rank
 }
 
-// Divide groups peers by their cluster, and says which part of the new traffic each cluster gets. The result has the order of Shares.
-// For example, with the weights 90 and 10 the parts are 0.9 and 0.1, or 0 and 1 while all peers of the first cluster are down.
+// Divide groups the peers of an upstream by their cluster, and computes each cluster's TrafficFraction. The result has one entry for each
+// entry of c.Shares, which lists the clusters with their weights. For example, the weights 90 and 10 give the fractions 0.9 and 0.1. While
+// all peers of the first cluster are down, they give 0 and 1.
 func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	clusters := make([]ClusterPeers, len(c.Shares))
 	for i, share := range c.Shares {
@@ -47,7 +49,7 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	serving := servingClusters(clusters)
 	total := 0.0
 	for _, cluster := range serving {
-		total += float64(max(cluster.Weight, 1)) // standbys have weight 0, and share equally
+		total += float64(max(cluster.Weight, 1)) // a standby has the weight 0; count it as 1, so that serving standbys get equal fractions
 	}
 	for _, cluster := range serving {
 		cluster.TrafficFraction = float64(max(cluster.Weight, 1)) / total
@@ -73,6 +75,7 @@ func servingClusters(clusters []ClusterPeers) []*ClusterPeers {
 			serving = []*ClusterPeers{c}
 		}
 	}
+	// Leave out the standbys if a weighted cluster is among the healthiest.
 	if slices.ContainsFunc(serving, func(c *ClusterPeers) bool { return !c.Standby }) {
 		return slices.DeleteFunc(serving, func(c *ClusterPeers) bool { return c.Standby })
 	}

@@ -39,8 +39,8 @@ const (
 // WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
 // For example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The proxy itself anchors the regex at the start.
 func WholeRegex(pattern string) string {
-	// A pattern with simple syntax and no top-level "|" needs no group. Omit it, because a group would hide the pattern's literal prefix,
-	// which the router uses to skip regexes that cannot match.
+	// A pattern needs no group if it has no top-level "|", and its syntax is simple enough for shapeOf to be sure of that. Omit the group
+	// then, because it would hide the pattern's literal prefix, which the router uses to skip regexes that cannot match.
 	if s := shapeOf(pattern); s.isSupported && !s.hasTopLevelAlternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
@@ -108,7 +108,7 @@ func (m Match) String() string {
 	return text
 }
 
-// Variants returns the leading routes that belong to the same rule as routes[0].
+// Variants returns routes[0] together with the routes right after it that are further variants of the same rule.
 func Variants(routes []*Route) []*Route {
 	n := 1
 	for n < len(routes) && routes[n].Variant.ContinuesRule() {

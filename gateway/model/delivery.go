@@ -13,8 +13,8 @@ import (
 type Delivery struct {
 	// TLS is set if the route uses TLS to the backend.
 	TLS *BackendTLS `json:",omitempty"`
-	// Request is the timeout for all attempts together, and Try is the timeout for each attempt. Both run until the last byte of
-	// the response. 0 means no timeout.
+	// Request is the timeout for all attempts together, and Try is the timeout for each attempt. Both run until the last byte of the response.
+	// 0 means no timeout.
 	Request, Try time.Duration `json:",omitzero"`
 	// Retries and Session may be nil.
 	Retries *Retries `json:",omitempty"`
@@ -37,7 +37,8 @@ type Session struct {
 	// Name is the name of the cookie that carries the token, or of the header if Header is set.
 	Name   string
 	Header bool
-	// Lifetime counts from the first request; 0 means unlimited. If Permanent is set, the cookie itself also carries that lifetime.
+	// Lifetime limits the session, and counts from its first request; 0 means unlimited. If Permanent is set, the cookie also has that
+	// lifetime as its expiry, so that it survives a restart of the browser.
 	Lifetime  time.Duration
 	Permanent bool
 	// Key signs the tokens. It consists of hex digits, and is the same on all gateway hosts.
@@ -47,9 +48,8 @@ type Session struct {
 // BackendTLSID is a hash of the content of a BackendTLS.
 type BackendTLSID string
 
-// BackendTLS configures TLS from the proxy to a backend. It is pushed to Lua at runtime, unlike the type Identity, which holds
-// similar settings that are written into nginx.conf.
-// Requests with different BackendTLS settings never share a connection.
+// BackendTLS configures TLS from the proxy to a backend. It is pushed to Lua at runtime, so a change needs no reload. The type Identity
+// holds similar settings, but those are written into nginx.conf. Requests with different BackendTLS settings never share a connection.
 type BackendTLS struct {
 	ID BackendTLSID
 	// ServerName is sent as SNI; "" sends none.

@@ -22,7 +22,7 @@ var transactionID = regexp.MustCompile(`^([A-Za-z0-9_.:-]|\$\{(request_id|req_id
 // because the template is written into nginx.conf: ModSecurity needs the ID before any Lua filter runs.
 func ParseTransactionID(text string) (Template, error) {
 	t, err := ParseTemplate(text)
-	// The names of the three request ID variables, and of no other allowed variable, end in "_id".
+	// A request ID is one of ${request_id}, ${req_id} and ${http_x_request_id}. These are the only allowed variables that end in "_id}".
 	if err != nil || !transactionID.MatchString(string(t)) || !strings.Contains(string(t), "_id}") {
 		return "", fmt.Errorf("%.40q is not a transaction ID; write $request_id, $req_id or $http_x_request_id, optionally with "+
 			"$host, $remote_addr, letters, digits and _.:-", text)

@@ -87,7 +87,7 @@ func ParseFormat(text string) (Format, error) {
 	var err error
 	native := strings.Fields(nativeVariables)
 	renamed := renamedVariables()
-	// Visit each $name and ${name}. A "$" without a name matches too, and is rejected.
+	// templateVariable finds each $name and ${name}. It also matches a "$" without a name, which is then rejected.
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
 		if ours, found := renamed[name]; found {
@@ -145,8 +145,9 @@ func ParseFormatHeader(line string) (FormatHeader, error) {
 		return FormatHeader{}, err
 	}
 	f, err := ParseFormat(strings.TrimSpace(value))
-	// A client can present its certificate in a handshake for a.example, and then request b.example on the same connection.
-	// A header for all hosts would tell b.example's backend about a certificate that its CA has never verified.
+	// Refuse the variables of the client certificate. A client can present its certificate in a handshake for a.example, and then request
+	// b.example on the same connection. A header for all hosts would then tell b.example's backend about a certificate that b.example's CA has
+	// never verified.
 	if f.Uses("ssl_client_") {
 		err = errors.New("the certificate of a connection may have been verified for another host; use the headers that auth-tls-secret sends")
 	}

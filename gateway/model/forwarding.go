@@ -7,7 +7,7 @@ import (
 )
 
 // ForwardingHeaders lists the request headers with which proxies describe the client and its original request. Backends trust these
-// headers, so headgate removes them unless a trusted proxy has sent the request. It also removes those that match forwardingPrefix.
+// headers, so headgate removes them unless a trusted proxy has sent the request. It also removes the headers that match forwardingPrefix.
 // Headers such as X-Forwarded-For are not listed, because headgate sets them itself instead of removing them.
 //
 // Two kinds of headers are deliberately not listed: credentials that API clients send (Authorization, X-Auth-Token, X-Auth-Key,
@@ -78,8 +78,8 @@ var forwardingPrefix = regexp.MustCompile(
 
 // IsForwardingHeader reports whether a request header is removed unless a trusted proxy sent it.
 func IsForwardingHeader(name string) bool {
-	// HeaderVariable returns the name of an nginx variable for each header that nginx.conf sets, such as X-Forwarded-For.
-	// Such a header has a matching prefix, but is not removed.
+	// A header that nginx.conf sets itself, such as X-Forwarded-For, may match the prefix, but is not removed. HeaderVariable returns "" for
+	// all other headers.
 	if forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" {
 		return true
 	}

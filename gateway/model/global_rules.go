@@ -10,11 +10,12 @@ import (
 
 // GlobalRules apply to the requests of all hosts. Lua code enforces them, and nginx.conf only says whether there are any.
 type GlobalRules struct {
-	// Clients is the IP allow-list; nil allows everyone. Requests that match UserAgents or Referers also get 403.
-	Clients    *IPAllowList  `json:"Clients"`
+	// Clients is the IP allow-list. Other clients get 403, and nil allows everyone.
+	Clients *IPAllowList `json:"Clients"`
+	// UserAgents and Referers are deny-lists. A request gets 403 if its User-Agent or Referer header matches a pattern.
 	UserAgents []TextPattern `json:"UserAgents"`
 	Referers   []TextPattern `json:"Referers"`
-	// Unlogged are the request targets that the access log leaves out.
+	// Unlogged lists patterns for the path and query. The access log leaves out the requests that match.
 	Unlogged []TextPattern `json:"Unlogged"`
 	// ResponseHeaders are set on every response, and an empty value removes the header. HiddenHeaders are removed from backend responses.
 	ResponseHeaders []FormatHeader `json:"ResponseHeaders"`
@@ -23,7 +24,7 @@ type GlobalRules struct {
 	RejectUnknownNames bool `json:"RejectUnknownNames"`
 }
 
-// HasRequestRules reports whether a rule runs before the router. r may be nil.
+// HasRequestRules reports whether there is a rule that the proxy must apply before it routes a request. r may be nil.
 func (r *GlobalRules) HasRequestRules() bool {
 	if r == nil {
 		return false
@@ -50,7 +51,8 @@ func (p TextPattern) Regex() (string, bool) {
 // pcreGroup matches the start of lookaround and atomic groups, which PCRE supports and Go does not.
 var pcreGroup = regexp.MustCompile(`\(\?(<?[=!]|>)`)
 
-// ParseTextPattern checks a pattern as far as that is possible without PCRE.
+// ParseTextPattern validates a pattern. nginx evaluates regular expressions with PCRE, which is not available here, so they are checked
+// with Go's regexp package.
 func ParseTextPattern(text string) (TextPattern, error) {
 	if strings.ContainsFunc(text, unicode.IsControl) {
 		return "", errors.New("the pattern contains a control character; write it on one line")

@@ -28,9 +28,11 @@ type Ciphers struct {
 type TLSHost struct {
 	Name  HostName  `json:"Name"`
 	Class ClassName `json:"Class,omitempty"`
-	// Server is the ID of a TLSServer. It is "" if the host keeps the default handshake although a matching wildcard host does not.
+	// Server is the ID of a TLSServer, or "" for the default handshake. A host is listed with "" if it would otherwise get the settings of a
+	// matching wildcard host.
 	Server string `json:"Server,omitempty"`
-	// Authority identifies the CA that the client certificate filter of the host's routes expects, or is "".
+	// Authority identifies the CA that must have issued the client certificates for this host, or is "". The filter that checks client
+	// certificates on the host's routes expects the same value.
 	Authority string `json:"Authority,omitempty"`
 	// Source is the Kubernetes object that requests these settings.
 	Source Source `json:"Source"`

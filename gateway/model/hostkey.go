@@ -26,7 +26,8 @@ func (h HostName) On(listener ListenerID) HostKey { return HostKey{Name: h, List
 // In returns the key of the virtual host with the name h in an Ingress class.
 func (h HostName) In(class ClassName) HostKey { return HostKey{Name: h, Class: class} }
 
-// BeforeListeners returns a key that sorts before the keys of this name on all listeners. Use it to start a range scan.
+// BeforeListeners returns a key that sorts before the keys of this name on all listeners, because no listener ID is smaller than "\x00".
+// Use it to find the first of these keys in a sorted list.
 func (h HostName) BeforeListeners() HostKey { return h.On("\x00") }
 
 // Text returns the host's name in the proxy and in the stored state: "name", "name/listener" or "name/@class".
@@ -61,7 +62,8 @@ func (k HostKey) String() string {
 	return k.Name.String() + " on " + string(k.Listener)
 }
 
-// Compare orders keys by their Text, so that a sorted model encodes to a sorted state. It avoids building the texts where it can.
+// Compare orders keys by their Text. The hosts of a sorted model are then also sorted by the names under which the proxy stores them. For
+// speed, Compare builds the texts only if the names alone do not decide.
 func (k HostKey) Compare(o HostKey) int {
 	if k.Name == o.Name && k.Class == o.Class {
 		return cmp.Compare(k.Listener, o.Listener)

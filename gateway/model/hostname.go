@@ -73,7 +73,8 @@ func checkHostLabel(label string) error {
 	return nil
 }
 
-// asciiLower lowers A–Z only: Unicode folding could turn a name into another one.
+// asciiLower converts only A–Z to lower case. Unicode's rules could turn a different name into an ASCII one: they map the Kelvin sign to
+// "k".
 func asciiLower(s string) string {
 	i := strings.IndexFunc(s, func(r rune) bool { return r >= 'A' && r <= 'Z' })
 	if i < 0 {

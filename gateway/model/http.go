@@ -21,7 +21,8 @@ type HTTPSettings struct {
 	// These two control the Server header of responses. ServerTokens adds the version of nginx to it.
 	ServerTokens            bool `json:"ServerTokens"`
 	PassBackendServerHeader bool `json:"PeerServerHeader"`
-	// RealIP takes the client IP from a header if a trusted proxy sent the request. It does not trust the proxy's other headers.
+	// RealIP takes the client IP from the header ClientIPHeader if a trusted proxy sent the request. That does not make headgate trust the
+	// proxy's other headers.
 	RealIP         bool   `json:"RealIP"`
 	ClientIPHeader string `json:"ClientHeader"`
 	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.

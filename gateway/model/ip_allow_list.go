@@ -110,7 +110,7 @@ func unmapPrefix(p netip.Prefix) netip.Prefix {
 	return p
 }
 
-// RangeOf gives the first and the last address of a masked prefix.
+// RangeOf returns the first and the last address of a prefix. The prefix's host bits must be zero.
 func RangeOf(p netip.Prefix) AddressRange { return AddressRange{p.Addr(), netipx.PrefixLastIP(p)} }
 
 // IPRange converts the range for use with netipx. AddressRange is a type of its own because its JSON form is stored in files.

@@ -20,12 +20,12 @@ func Lower(s string) string {
 	return string(b)
 }
 
-// LiteralStart returns the lower-case literal prefix of every path that a regex matches, and the number of pattern bytes that spell it.
-// For example, `/API/v\d+` gives "/api/v". The router uses the prefix to skip regexes that cannot match.
-// The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
+// LiteralStart returns the literal prefix, in lower case, that every path has if it matches the regex. length is the number of bytes that
+// the prefix takes up in the pattern. For example, `/API/v\d+` gives "/api/v" and 6. The router uses the prefix to skip regexes that cannot
+// match. The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
 	body, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
-	if s := shapeOf(body); !s.isSupported || s.hasTopLevelAlternatives {
+	if s := shapeOf(body); !s.isSupported || s.hasTopLevelAlternatives { // in "/a|/b", a path need not start with "/a"
 		return "", 0
 	}
 	var literal strings.Builder
@@ -66,9 +66,11 @@ func cutLiteralByte(pattern string) (c byte, after string, isLiteral bool) {
 	return pattern[0], pattern[1:], true
 }
 
-// CanCombineRegex reports whether a pattern can safely be combined with others by "|", which lets the proxy rule out dozens of patterns
-// in one match. A back reference such as \1 would then point to another pattern's group, and the names of groups could collide.
-// A group with a count, as in "(ab){100}", is excluded too, because PCRE compiles it to many copies.
+// CanCombineRegex reports whether a pattern can safely be joined with others by "|". The proxy does that to rule out dozens of patterns in
+// one match. Three features make a pattern unfit:
+//   - A back reference such as \1 would point to another pattern's group.
+//   - The name of a group could collide with a name in another pattern.
+//   - PCRE compiles a group with a count, such as "(ab){100}", to many copies.
 func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
@@ -94,13 +96,13 @@ func shapeOf(pattern string) regexShape {
 			}
 			// \1 to \9, \g and \k are back references, and \K resets the start of the match.
 			s.cannotBeCombined = s.cannotBeCombined || strings.IndexByte("123456789gkK", rest[1]) >= 0
-			i++
+			i++ // skip the escaped byte
 		case '[':
 			length := classLength(rest)
 			if length == 0 {
 				return regexShape{}
 			}
-			i += length - 1
+			i += length - 1 // skip the class; the loop adds the remaining 1
 		case '(':
 			isSupported, isNamed := groupKind(rest)
 			if !isSupported {
@@ -137,7 +139,7 @@ func isASCIILetterOrDigit(c byte) bool {
 // classLength returns the length of the character class, such as [a-z], at the start of s. It is 0 if the class is unterminated,
 // or has a nested "[" or an unsupported escape.
 func classLength(s string) int {
-	i := 1
+	i := 1 // start after the "["
 	if strings.HasPrefix(s[i:], "^") {
 		i++
 	}
@@ -150,7 +152,7 @@ func classLength(s string) int {
 			if i+1 < len(s) && strings.IndexByte(unsupportedEscapes, s[i+1]) >= 0 {
 				return 0
 			}
-			i++
+			i++ // skip the escaped byte
 		case '[':
 			return 0
 		case ']':

@@ -8,9 +8,8 @@
 // Hosts, routes, upstreams and certificates are "pushed": the daemon sends them to nginx's shared memory, which needs no reload.
 // A "profile" is a set of nginx directives that Lua cannot change per request, so it has its own location in nginx.conf.
 //
-// A Model is immutable once built. Lists are sorted by their name or ID. A *Host, *Upstream or
-// *Certificate that did not change from one build to the next keeps its pointer, so that encoders
-// may memoise by pointer.
+// A Model is immutable once built. Lists are sorted by their name or ID. A *Host, *Upstream or *Certificate that did not change from one
+// build to the next keeps its pointer, so that encoders can cache their output by pointer.
 package model
 
 import (
@@ -142,8 +141,8 @@ type Listener struct {
 	HTTP3   bool           `json:"HTTP3"` // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
 	// ProxyProtocol expects a PROXY protocol header on each TCP connection. Its client IP is used only if it comes from a trusted proxy.
 	ProxyProtocol bool `json:"ProxyProtocol,omitempty"`
-	// OpenedBy is "" for a listener from headgate.yaml. A Gateway can also have a port opened, which then serves only Gateways. For such a
-	// listener, this is the namespace of the first Gateway that asked for it.
+	// OpenedBy is "" for a listener from headgate.yaml. headgate also opens a listener when a Gateway asks for a new port, and that listener
+	// serves only Gateways. OpenedBy is then the namespace of the first Gateway that asked for the port.
 	OpenedBy string `json:"OpenedBy,omitempty"`
 }
 
@@ -166,9 +165,9 @@ type Host struct {
 	HSTS bool
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
-	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress
-	// turns this on for the whole host. But a new Ingress must not take requests away from older ones, so their routes may stay exact or
-	// prefix matches. PathMatch.Under then decides between the two kinds.
+	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress turns
+	// this on for the whole host. But a new Ingress must not take requests away from older Ingresses, so the routes of those may stay exact or
+	// prefix matches. PathMatch.Under then decides whether a regex route or a prefix route gets a request.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -180,8 +179,8 @@ type Host struct {
 // PathType says how PathMatch.Value is compared with the normalised request path.
 type PathType string
 
-// The path types. Prefix compares whole path elements: /a matches /a, /a/ and /a/b, not /ab.
-// Regex is a PCRE, anchored at the start, case-insensitive; on a Gateway API host, it is case-sensitive and matches the whole path.
+// The path types. PathPrefix compares whole path elements: /a matches /a, /a/ and /a/b, but not /ab. PathRegex is a PCRE. On a host of
+// Ingresses, it is anchored at the start and ignores case. On a Gateway API host, it is case-sensitive and must match the whole path.
 const (
 	PathExact  PathType = "exact"
 	PathPrefix PathType = "prefix"
@@ -192,9 +191,9 @@ const (
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under is used on a host that has both regex and prefix routes, to decide which is more specific. It is the literal text with
-	// which a regex begins, in lower case: "/shop/" for "/shop/[0-9]+". For paths that start with this text, the regex outranks any
-	// shorter prefix route. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" also matches the end of the path.
+	// Under decides between a regex route and a prefix route on the same host. It is the literal text with which a regex begins, in lower
+	// case: "/shop/" for "/shop/[0-9]+". For request paths that start with this text, the regex outranks any shorter prefix route. So /shop/12
+	// goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, as in /shop.
 	Under string
 }
 
@@ -225,7 +224,7 @@ type Route struct {
 	// for a streamed response, such as server-sent events, which it recognizes by the lack of a Content-Length.
 	FixedTimeout bool     `json:",omitzero"`
 	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
-	// Filters only run if the route's profile has the Lua phases for them (Profile.Steps).
+	// Filters run only if Profile.Steps is set, which adds the Lua phases for them to the route's nginx location.
 	Filters []Filter
 	// Backends share the requests by weight. If there are none, requests get 503, unless a filter redirects every client.
 	Backends []Backend
@@ -239,7 +238,8 @@ type Route struct {
 	Profile      Profile // the nginx directives of the route's location
 	// CookiePath is the path of the rule. It becomes the Path of a sticky cookie, unless the upstream sets its own. "" means "/".
 	CookiePath string
-	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It needs Profile.PeerHost, and may contain "$host".
+	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It may contain "$host". It takes effect only if the flag
+	// Profile.PeerHost is set.
 	PeerHost string
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
@@ -249,8 +249,8 @@ type Route struct {
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
-	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, the route matches "/" on
-	// shop.test, but a policy delegates /blog to the namespace blog. That namespace's rules for /blog then go first, even if they are
+	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, the route matches "/" on shop.test, but
+	// a policy delegates /blog to the namespace blog. That namespace's rules for /blog then take precedence over this route, even if they are
 	// written for the less specific hostname *.test.
 	Yields *Prefixes `json:",omitempty"`
 	// Closings describe requests that the route must reject, because another rule protects them. For example, a public route for "/"
@@ -263,7 +263,7 @@ type Route struct {
 	Checks string `json:"-"`
 	// Withdrawn is set if an edit has removed the route, but the route is still served because that edit is invalid.
 	Withdrawn bool `json:"-"`
-	// SkipsLogin is set if the fingerprint includes a login, but the setting noAuthLocations exempts this route's path from it.
+	// SkipsLogin is set if Checks includes a login, but the setting noAuthLocations exempts this route's path from that login.
 	SkipsLogin bool `json:"-"`
 }
 

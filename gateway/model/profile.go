@@ -12,8 +12,8 @@ import (
 // Profile is a combination of nginx directives that Lua cannot set per request, such as buffer sizes. All routes with equal profiles
 // share one named location in nginx.conf. A zero field means the default that its comment gives.
 //
-// Every route holds a Profile, so the struct must stay small and comparable. Name hashes its Go field and type names, so do not rename
-// them.
+// Every route holds a Profile, so the struct must stay small and comparable. The method Name hashes the struct's Go field names and type
+// names, so do not rename them.
 type Profile struct {
 	Protocol          Protocol `json:"Protocol"`          // "" means ProtocolHTTP
 	HTTP10            bool     `json:"HTTP10"`            // proxy_http_version 1.0; default 1.1
@@ -27,7 +27,7 @@ type Profile struct {
 	// PeerHost sends Route.PeerHost to the backend instead of the request's Host header.
 	PeerHost bool    `json:"PeerHost"`
 	RetryOn  RetryOn `json:"RetryOn"` // proxy_next_upstream; 0 means RetryError|RetryTimeout
-	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB. Read it with BufferKiB.
+	// BufferSize is proxy_buffer_size, and also the size of each of the proxy_buffers, in KiB. Read it with BufferKiB.
 	BufferSize uint16 `json:"BufferSize"`
 	Buffers    uint16 `json:"Buffers"` // number of proxy_buffers, ≥ 2; 0 means 4
 	// BusyBuffers is proxy_busy_buffers_size in KiB; 0 means nginx's default, which is two buffers.
@@ -37,8 +37,8 @@ type Profile struct {
 	// Identity references the TLS settings for the backend. "" means no verification, no SNI and no client certificate.
 	Identity IdentityID `json:"Identity"`
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
-	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
-	// the client may be silent for as long as the backend.
+	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC routes.
+	// There, a client may pause for as long as it waits for the backend.
 	BodyMinutes uint16 `json:"BodyMinutes"`
 	// Steps adds the Lua phases that run Route.Filters.
 	Steps bool `json:"Steps"`
@@ -57,9 +57,8 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
 	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters narrows Steps: it says that the routes have Gateway API filters, as opposed to
-	// filters from Ingress annotations.
-	// Those never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
+	// Filters is set in addition to Steps if the routes have Gateway API filters, and not filters from Ingress annotations. Gateway API
+	// filters never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
@@ -70,9 +69,9 @@ type Profile struct {
 // DefaultBufferKiB is the size of a response buffer. With only 4 KiB, a 128 KiB response costs 70 system calls and 2.5 times the CPU.
 const DefaultBufferKiB = 32
 
-// BufferKiB returns the effective size of each response buffer. A size between 4 and 32 KiB is raised to 32. A user who sets 8 KiB wants
-// more than ingress-nginx's default of 4, and does not mean to get less than our default. A size of up to 4 KiB is used as it is, so that
-// a site with many WebSockets can save memory.
+// BufferKiB returns the effective size of each response buffer. A size above 4 and below 32 KiB is raised to 32. A user who sets 8 KiB
+// wants more than ingress-nginx's default of 4, and does not mean to get less than headgate's default of 32. A size of up to 4 KiB is used
+// as it is, so that a site with many WebSockets can save memory.
 func (p Profile) BufferKiB() uint16 {
 	const ingressNginxDefault = 4
 	if p.BufferSize > 0 && p.BufferSize <= ingressNginxDefault {
@@ -163,8 +162,8 @@ type FastCGIParam struct {
 // so equal profiles share a name and every change gives a new name. It has only letters, digits and "_".
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
-	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to it. The struct began with 15 fields,
-	// and each new field would change the text. So remove a newer field from the text unless it is set.
+	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to it. The first 15 fields are always part
+	// of the text. A field that a later release appends would change the text, so remove each further field unless it is set.
 	const originalFields = 15
 	v := reflect.ValueOf(p)
 	for i := originalFields; i < v.NumField(); i++ {
@@ -189,8 +188,10 @@ func (p Profile) Pool() string {
 		return ""
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // this pool has no keepalive
-	case p.Supervised && p.Protocol != ProtocolGRPC: // HTTPS or GRPCS, whose TLS settings are known only for each request
-		return "headgate_" + string(p.Protocol) + "_unkept" // has no keepalive; the delivery filter may switch to another pool
+	case p.Supervised && p.Protocol != ProtocolGRPC:
+		// The protocol is HTTPS or GRPCS, and Lua sets the TLS settings for each request. So this pool keeps no connections alive. The delivery
+		// filter may switch a request to another pool.
+		return "headgate_" + string(p.Protocol) + "_unkept"
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}

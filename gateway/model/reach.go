@@ -6,8 +6,8 @@ type ReachMode string
 // The modes. The zero value means ReachAuto.
 const (
 	ReachAuto     ReachMode = "auto"     // pod IPs if they are reachable, otherwise the NodePort
-	ReachPod      ReachMode = "pod"      // always pods
-	ReachNodePort ReachMode = "nodeport" // the NodePort of nodes
+	ReachPod      ReachMode = "pod"      // always pod IPs
+	ReachNodePort ReachMode = "nodeport" // always the Service's NodePort on the nodes
 	ReachService  ReachMode = "service"  // the ClusterIP
 )
 

@@ -13,7 +13,7 @@ type Rules struct {
 	RestrictsAccess bool
 	// RestrictsAllPaths is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
 	RestrictsAllPaths bool
-	// Routes is set if the rules respond to some requests directly, or rewrite their path.
+	// Routes is set if the rules affect routing: they respond to some requests directly, or rewrite their path.
 	Routes bool
 }
 
@@ -24,8 +24,9 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its
-	// own, and ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
+	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has no add_header
+	// of its own. ingress-nginx writes an add_header into each location that has the annotation auth-url, so such a location inherits none.
+	// This flag reproduces that for an Ingress with auth-url.
 	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
 	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`
@@ -56,7 +57,8 @@ type Scope struct {
 	Internal bool `json:"internal,omitempty"`
 	// Methods lists the methods of a limit_except block: GET in "limit_except GET { deny all; }".
 	Methods []string `json:"methods,omitempty"`
-	// OtherMethodsAccess holds that block's allow and deny rules. For all other methods, they replace Access.
+	// OtherMethodsAccess holds the allow and deny rules inside the limit_except block. They replace Access for the methods that are not in
+	// Methods.
 	OtherMethodsAccess []AddressRule `json:"otherMethods,omitempty"`
 
 	// The next three lists add to the rules of the outer scope.
@@ -150,7 +152,8 @@ type HeaderRule struct {
 
 // AddressRule gives a value, such as "allow" or "deny", to a range of addresses. The first rule that contains an address wins.
 type AddressRule struct {
-	// First and Last are "4" or "6" and the address in hexadecimal, so that they compare as text. 10.0.0.1 is "40a000001".
+	// First and Last are the ends of the range. Each is written as the IP version ("4" or "6") followed by the address in hexadecimal, so that
+	// they compare as text. 10.0.0.1 is "4" + "0a000001".
 	First string `json:"first"`
 	Last  string `json:"last"`
 	Value string `json:"value"`

@@ -9,9 +9,9 @@ import (
 
 // Stream is a TCP or UDP service. It forwards the traffic for one address and port to the peers (endpoints) of an upstream.
 //
-// A stream has one of two forms. The simple form, as for a Service of type LoadBalancer, has one Upstream and at most one ServerName.
-// A Gateway API route, such as a TLSRoute, uses the last group of fields, which allows several weighted backends and several hostnames.
-// AllBackends reads both forms.
+// A stream has one of two forms. The simple form, as for a Service of type LoadBalancer, has one Upstream and at most one ServerName. The
+// form for a Gateway API route, such as a TLSRoute, uses Listener and the fields after it, which allow several weighted backends and
+// several hostnames. AllBackends returns the backends of either form.
 type Stream struct {
 	// Kind, Namespace and Name identify the Kubernetes object that defines the stream.
 	Kind      string `json:"Kind"`
@@ -52,7 +52,7 @@ type StreamBackend struct {
 	SendProxy uint8      `json:"SendProxy,omitzero"`
 	// TLS holds the settings for TLS to the peers, or nil for plain TCP. It is never serialized.
 	TLS *BackendTLS `json:"-"`
-	// Identity is the ID of those settings, which stands for them in JSON.
+	// Identity is the ID of the settings in TLS, or "" for plain TCP. It is serialized in their place.
 	Identity BackendTLSID `json:"Identity,omitzero"`
 }
 
@@ -108,8 +108,8 @@ const (
 	UDP Transport = "udp"
 )
 
-// KernelCanForward reports whether the kernel alone can forward the stream. It cannot if a feature must inspect the connection,
-// or if the address is a loopback address.
+// KernelCanForward reports whether the kernel alone can forward the stream. It cannot if the address is a loopback address, or if the
+// stream uses a feature that needs a proxy process: the PROXY protocol, SNI, retries, the access log, or TLS to the backend.
 func (s *Stream) KernelCanForward() bool {
 	if s.Address.Addr().IsLoopback() {
 		return false
@@ -143,7 +143,7 @@ func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
 	for _, backend := range s.AllBackends() {
 		u := m.UpstreamNamed(backend.Upstream)
 		for _, p := range u.Peers {
-			if nodePort, found := u.NodePorts[p.Address]; found && !p.Down && !p.Draining {
+			if nodePort, found := u.NodePorts[p.Address]; found && !p.Down && !p.Draining { // NodePorts maps a pod to its node's NodePort
 				nodePorts = append(nodePorts, nodePort)
 			}
 		}

@@ -9,9 +9,11 @@ import (
 	"strings"
 )
 
-// Template is text with request variables, such as "https://${host}${request_uri}". Every "$" starts a "${name}".
-// Lua code expands it (pdk/template.lua). It is never written into nginx.conf, unless ParseTransactionID has validated it.
-// Create it with ParseTemplate.
+// Template is text with request variables, such as "https://${host}${request_uri}". Every "$" starts a "${name}". Create it with
+// ParseTemplate.
+//
+// Lua code expands a Template (pdk/template.lua). It is not written into nginx.conf. The one exception is ModSecurity's transaction ID,
+// which ParseTransactionID validates more strictly.
 type Template string
 
 // Captures lists the variables of a Template that stand for the groups of the route's regular expression.
@@ -21,10 +23,11 @@ func Captures() []string { return []string{"1", "2", "3", "4", "5", "6", "7", "8
 const MaxTemplateBytes = 4096
 
 var (
-	// templateVariable matches any $name or ${name}. namedVariable matches the names that select a header, cookie or argument.
-	// plausibleVariable matches text that was probably meant as a variable.
-	templateVariable  = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
-	namedVariable     = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
+	// templateVariable matches any $name or ${name}.
+	templateVariable = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
+	// namedVariable matches the names that select a header, a cookie or a query argument, such as http_accept.
+	namedVariable = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
+	// plausibleVariable matches text that was probably meant as a variable: lower-case words, with at most one digit at the end.
 	plausibleVariable = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)
 )
 

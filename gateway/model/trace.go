@@ -19,8 +19,9 @@ type Tracing struct {
 	Errors bool `json:"Errors"`
 	// Slow is the duration from which a request is recorded even if it was not sampled. 0 turns this off.
 	Slow time.Duration `json:"Slow"`
-	// MaxPerSecond limits the requests that are recorded beyond the sampling rate. Each nginx worker counts separately for each
-	// Kubernetes namespace and each of the three reasons: the client's sampled flag, an error, or slowness.
+	// MaxPerSecond limits the requests that are recorded in addition to the sampling rate. There are three reasons for such a record: the
+	// client's sampled flag, an error, and slowness. Each nginx worker applies the limit separately to each reason in each Kubernetes
+	// namespace.
 	MaxPerSecond int `json:"MaxPerSecond"`
 }
 
@@ -28,8 +29,8 @@ type Tracing struct {
 type RouteTrace struct {
 	// On and Off turn tracing on or off for the route. At most one is set. If neither is, Tracing.AllRoutes decides.
 	On, Off bool
-	// Trust makes the route trust the client's traceparent even without Tracing.TrustIncoming. There is no field for the opposite,
-	// because distrust must also work while tracing is disabled. A route gets the request filter "newtrace" for that purpose.
+	// Trust makes the route trust the client's traceparent even without Tracing.TrustIncoming. There is no field for the opposite, because a
+	// route must be able to distrust the header even while tracing is disabled. Such a route gets the request filter "newtrace" instead.
 	Trust bool
 	// Name is the name of the request's span, and may contain variables. "" means the default.
 	Name string

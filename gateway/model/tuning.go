@@ -7,8 +7,9 @@ import (
 // MaxReplacements limits the number of text substitutions that a route can apply to response bodies.
 const MaxReplacements = 16
 
-// Tuning holds the nginx directives of a location that only snippets and filters can set. It holds only flags and numbers,
-// so that no text from a user reaches nginx.conf. A zero field inherits the global setting.
+// Tuning holds the nginx directives of a location that only filters and snippets can set. A snippet is nginx configuration in an
+// annotation, which headgate parses. Tuning holds only flags and numbers, so that no text from a user reaches nginx.conf. A zero field
+// inherits the global setting.
 type Tuning struct {
 	// Headers lets a snippet override the request headers that nginx.conf sets (see HeaderVariable).
 	Headers bool `json:"Headers"`
@@ -16,7 +17,8 @@ type Tuning struct {
 	Replace          bool `json:"Replace"`
 	ReplaceAll       bool `json:"ReplaceAll"`
 	KeepLastModified bool `json:"KeepLastModified"` // keep Last-Modified although the body is changed
-	// BodySeconds and SendSeconds are how long a client may pause in sending and in reading.
+	// BodySeconds is how long a client may pause while it sends the request body. SendSeconds is how long it may pause while it reads the
+	// response.
 	BodySeconds  uint32  `json:"BodySeconds"`
 	SendSeconds  uint32  `json:"SendSeconds"`
 	Gzip         Toggle  `json:"Gzip"`
@@ -29,7 +31,7 @@ type Tuning struct {
 	SkippedRules string `json:"SkippedRules"`
 }
 
-// Toggle is a flag that may be unset.
+// Toggle is a flag that is on, off or unset. The zero value means unset.
 type Toggle uint8
 
 // The values of a Toggle that is set.

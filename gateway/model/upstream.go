@@ -38,9 +38,9 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set if requests go to the Service's ClusterIP, and the pods are kept in reserve. Peers then lists the ClusterIP as the
-	// only regular peer. It lists the pods as Draining, so that they are used only if no other peer is left. Normally the proxy does not
-	// eject its only regular peer. With this flag it does, after a few failures, and the pods take over.
+	// Reserve is set if requests go to the Service's ClusterIP, and the pods are only a fallback. Peers then lists the ClusterIP as the only
+	// regular peer, and lists the pods as Draining, so that they are used only if no other peer is left. Normally the proxy never ejects its
+	// only regular peer. With Reserve, it ejects the ClusterIP after a few failures, and the pods take over.
 	Reserve bool
 	// Outside is set if some peers may be outside the cluster, as with an ExternalName Service. Such a peer could send the request back
 	// to this gateway, so the proxy adds a CDN-Loop header to detect that.
@@ -49,9 +49,9 @@ type Upstream struct {
 	// The next three fields concern NodePorts. If the gateway cannot reach the pods' own addresses, the peers are the Service's
 	// NodePorts on the nodes, such as 192.0.2.5:30080.
 
-	// Reconnect, if it is positive, is a short connect timeout. A node may hand a connection to a dead pod, and would send all
-	// retransmitted SYNs to the same pod. So after this time, the proxy opens a new connection, to the same peer if there is no other.
-	// That connection may reach another pod. The first few reconnects do not count as retries.
+	// Reconnect, if it is positive, is a short connect timeout. A node may hand a connection to a dead pod, and would then send all
+	// retransmitted SYNs to that same pod. So after this time, the proxy opens a new connection, which the node may hand to another pod. The
+	// new connection goes to the same NodePort if there is no other peer. The first few reconnects do not count as retries.
 	Reconnect time.Duration
 	// Pods maps a NodePort to the pod behind it, if there is only one: 192.0.2.5:30080 to 10.244.1.7:8080. Sticky sessions are tied to
 	// the pod's address. So they survive when the gateway later reaches that pod directly.
@@ -125,8 +125,8 @@ type Cookie struct {
 	// Mark is set for the upstream of a canary Ingress, which uses the same cookie name as the main upstream. The canary's cookie values
 	// begin with these hex digits, so that the proxy can tell to which of the two a session belongs.
 	Mark string `json:"Mark,omitzero"`
-	// Port is needed to produce the same cookie values as ingress-nginx, which depend on how the Ingress writes the backend's port.
-	// It holds a port name such as "http". It is "" if the Ingress writes the number that is in the UpstreamID.
+	// Port is needed to produce the same cookie values as ingress-nginx, where they depend on how the Ingress writes the backend's port. If
+	// the Ingress names the port, such as "http", Port holds that name. It is "" if the Ingress gives the port's number.
 	Port string `json:"Port,omitzero"`
 }
 

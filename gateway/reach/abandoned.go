@@ -17,9 +17,10 @@ import (
 const (
 	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
 	deadBeforeReset = 10 * time.Second
-	// removalRetention is how long the node of a removed endpoint stays under watch.
+	// removalRetention is how long a removed endpoint is remembered. If its node turns out to be dead within this time, it is abandoned.
 	removalRetention = 10 * time.Minute
-	// abandonedRetention is how long an endpoint stays in Desired.Abandoned, so that a VIP process that is restarting learns of it, too.
+	// abandonedRetention is how long an abandoned endpoint stays in the list for the VIP process (Desired.Abandoned), so that a VIP process
+	// that is restarting learns of it, too.
 	abandonedRetention = 30 * time.Second
 	// maxAbandoned keeps the message to the VIP process small.
 	maxAbandoned = 1 << 14
@@ -45,10 +46,13 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 }
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
-// It must run before updateFreeze, which clears node.lostSince (the start of the outage) for nodes that are no longer probed.
-// That happens to a node behind a router as soon as its last endpoint is removed.
+//
+// It must run before updateFreeze, which clears node.lostSince (the start of the outage) for nodes that are no longer probed. A node behind
+// a router is probed only through its endpoints. So when its last endpoint is removed, updateFreeze would erase the outage before this
+// function has seen it.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
+		// Forget the removals that are older than removalRetention. The list is ordered oldest first.
 		for len(n.removedEndpoints) > 0 && p.input.Now.Sub(n.removedEndpoints[0].removedAt) > removalRetention {
 			n.removedEndpoints = n.removedEndpoints[1:]
 		}
@@ -72,7 +76,7 @@ func (p *Planner) isSurelyDead(n *node) bool {
 		return false
 	}
 	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment. In the second case,
-	// the planner "freezes", which means that it does not act on the failed probes yet.
+	// keepsLastGoodState is true, and the planner does not act on the failed probes yet.
 	if n.linkDown || p.keepsLastGoodState(n) {
 		return false
 	}
@@ -118,6 +122,6 @@ func (n *node) nodePortFor(endpoint netip.AddrPort, port uint16) netip.AddrPort 
 	if port == 0 {
 		return netip.AddrPort{}
 	}
-	nodeIP := n.accessByFamily[familyOf(endpoint.Addr())].address // accessByFamily has one entry per IP family
+	nodeIP := n.accessByFamily[familyOf(endpoint.Addr())].address
 	return netip.AddrPortFrom(nodeIP, port)
 }

@@ -20,15 +20,15 @@ type Backend struct {
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
-	// HomeOnlyReason is set if the namespace's traffic should be spread over several clusters, but this Service is served only by the
-	// home cluster, which is the cluster that defines the routes. It tells the user why.
+	// HomeOnlyReason tells the user why this Service is served only by the home cluster, which has the Ingresses and HTTPRoutes. It is set
+	// only if the traffic of the Service's namespace should be spread over several clusters.
 	HomeOnlyReason string
 }
 
 // BackendSettings are the settings of a Service that decide how one of its ports is reached.
 type BackendSettings struct {
 	Upstream              model.UpstreamID // the Service port that routes reference, such as "shop/web/80"
-	Service               snapshot.Key     // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
+	Service               snapshot.Key     // the Service that owns the pods; if Upstream is an ExternalName Service, its target
 	Mode                  model.ReachMode  // whether to use pod IPs, NodePorts or either
 	NodePort              uint16           // 0 if the port has no NodePort
 	HasLocalTrafficPolicy bool             // externalTrafficPolicy: Local
@@ -84,7 +84,7 @@ func (s *BackendSettings) ID() string {
 	return string(s.Upstream) + " in cluster " + s.Cluster
 }
 
-// BackendKey returns the key of an upstream's backend in a cluster. The home cluster is "", so its backend comes first.
+// BackendKey returns the key of an upstream's backend in a cluster. The home cluster's name is "", so its backend sorts first.
 func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
 	return sorted.Key{Group: string(upstream), Name: cluster}
 }
@@ -118,7 +118,7 @@ func newNodeEndpoint(e Endpoint, settings *BackendSettings) nodeEndpoint {
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
 // this host reaches its pods, so it needs the endpoints grouped by node instead of by backend.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
-	for old, current := range p.backends.Changes(next) {
+	for old, current := range p.backends.Changes(next) { // yields only the backends that differ
 		switch {
 		case old == nil:
 			p.addBackend(current)
@@ -191,7 +191,7 @@ func diffEndpoints(old, next []Endpoint) (removed, added []Endpoint) {
 		case old[0] == next[0]:
 			old = old[1:]
 			next = next[1:]
-		case old[0].Compare(next[0]) <= 0:
+		case old[0].Compare(next[0]) <= 0: // 0 means that only a flag such as Draining differs; next[0] is then added in a later step
 			removed = append(removed, old[0])
 			old = old[1:]
 		default:

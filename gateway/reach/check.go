@@ -27,8 +27,8 @@ type probeState struct {
 	failed     []netip.AddrPort // the part of the sample that has been tried since the last accepted connection
 	// everAccepted is set once a target has accepted a connection.
 	everAccepted bool
-	// rejected is set by an ICMP rejection, and stays set until the probe is up. The last round alone would not tell, because a node
-	// sends only one ICMP error per second, and the rounds in between time out.
+	// rejected is set when the node rejects a connection with an ICMP error, and stays set until the probe is up. It cannot be read from the
+	// last round alone: a node sends only one ICMP error per second, so the rounds in between just time out.
 	rejected bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly      bool
@@ -56,7 +56,8 @@ func (probe *probeState) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether it is too early to give up on a probe: a target has just accepted, or part of the sample is untried.
+// searching reports whether it is too early to give up on a probe. That is so if a target has just accepted a connection but the probe is
+// not up yet, or if part of the sample is untried.
 func (probe *probeState) searching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
@@ -100,6 +101,7 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	if slices.Equal(oldCandidates, probe.candidates) {
 		return
 	}
+	// If the probe has no result yet, or already reaches pods, keep the targets that are still candidates, and fill up with others.
 	wasTried := len(probe.result.Attempts) > 0
 	reachesPods := probe.result.Up && probe.everAccepted
 	if !wasTried || reachesPods {
@@ -107,14 +109,16 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 		p.setTargets(probe, append(remainingTargets, probe.candidates...))
 		return
 	}
-	// A new pod may accept connections where the old ones did not, so try the new candidates at once.
+	// The probe has not reached a pod so far. A new pod may accept connections where the old ones did not, so try the new candidates at once.
+	// Only a target that has just accepted a connection goes before them.
 	accepting := intersect(probe.acceptingTargets(), probe.candidates)
 	newCandidates := without(probe.candidates, oldCandidates)
 	p.recheck = append(p.recheck, key)
 	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
-// usualSampleSize is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
+// usualSampleSize is the size of a sample that can be tried in four rounds. A sample is larger only if more namespaces than this have pods
+// on the node.
 const usualSampleSize = 4 * MaxProbeTargets
 
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
@@ -139,7 +143,7 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 		default:
 			list = &rest
 		}
-		if len(*list) < maxPerNode {
+		if len(*list) < maxPerNode { // bounds the number of candidates
 			*list = append(*list, endpoint.address)
 			seenAddresses[endpoint.address] = true
 			seenBackends[endpoint.settings] = true
@@ -159,8 +163,9 @@ func (p *Planner) setTargets(probe *probeState, list []netip.AddrPort) {
 			targets = append(targets, a)
 		}
 	}
-	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
-	probesNodePort := strings.HasPrefix(probe.key.Path, string(WayNodePort)) // Path begins with the name of the method
+	// For a NodePort, repeat the first target until the list is full, so that it is tried several times per round. A single failure means
+	// little, because kube-proxy may have chosen a pod on a dead node.
+	probesNodePort := strings.HasPrefix(probe.key.Path, string(WayNodePort)) // Path describes the method, as in "nodeport 192.0.2.11"
 	for probesNodePort && len(targets) > 0 && len(targets) < MaxProbeTargets {
 		targets = append(targets, targets[0])
 	}
@@ -214,7 +219,8 @@ func (p *Planner) rotateTargets(probe *probeState) {
 	if probe.searching() {
 		untried := without(sample, probe.failed)
 		p.setTargets(probe, append(untried, probe.candidates...))
-		// While a probe is up, the prober waits a whole interval between rounds. That would slow down the search.
+		// While a probe is up, the prober waits a whole interval between rounds. If the probe is up only because of TCP resets, that wait would
+		// slow down the search, so ask for the next round at once.
 		isUpOnlyByResets := probe.result.Up && !probe.everAccepted
 		if isUpOnlyByResets {
 			p.recheck = append(p.recheck, probe.key)

@@ -14,7 +14,7 @@ type Choice struct {
 	Peers []Peer
 	// UnreachedNodes are the live nodes whose ready pods cannot be reached by any method, sorted.
 	UnreachedNodes []string
-	// Rejected is set if one of the UnreachedNodes nodes actively rejects the connections.
+	// Rejected is set if one of the UnreachedNodes actively rejects the connections.
 	Rejected bool
 	// AllDown is set if no peer is reachable. The peers are kept anyway, because probes can be wrong and the alternative is a 503.
 	AllDown bool
@@ -31,9 +31,9 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
-	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds sessions to the pod instead
-	// of the node. Release 0.3 bound them to the node, so OnlyPod is set only in two cases: for a NodePort that headgate has created
-	// itself, and in clusters with overlapping pod networks.
+	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds sessions to the pod instead of
+	// the node. Release 0.3 always bound them to the node, and those sessions must stay valid. So OnlyPod is set only in two cases: for a
+	// NodePort that headgate has created itself, and in clusters with overlapping pod networks.
 	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
@@ -53,11 +53,11 @@ func (t *Table) Choose(b *Backend) Choice {
 	if len(choice.UnreachedNodes) > 0 && b.allowsNodePort() && !b.HasLocalTrafficPolicy {
 		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
 		if noReadyPeerWorks {
-			peers = append(peers, t.sparePeers(b)...) // the NodePortStates of a few other nodes
+			peers = append(peers, t.sparePeers(b)...) // the NodePorts of a few other nodes
 		}
 		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
 		if slices.ContainsFunc(peers, isUsableNodePort) {
-			choice.UnreachedNodes = nil
+			choice.UnreachedNodes = nil // that NodePort reaches their pods too
 		}
 	}
 	choice.Rejected = slices.ContainsFunc(choice.UnreachedNodes, func(name string) bool {
@@ -112,7 +112,8 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	return pod
 }
 
-// isPodUnlikelyToRespond predicts the result for a pod that has not been probed. podNode is nil if the pod's node is unknown.
+// isPodUnlikelyToRespond reports whether a pod that has no probe result yet will probably turn out to be unreachable. podNode is nil if the
+// pod's node is unknown.
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
 	// AllProbesFail means that no pod on any node has responded so far.
 	if podNode == nil {
@@ -122,7 +123,7 @@ func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
 	if pod.State != Pending {
 		return false
 	}
-	// A cluster that joined after another cluster may have the same pod IPs.
+	// If the pod's cluster joined after another cluster, the pod's IP may lead to a pod of that other cluster.
 	return t.AllProbesFail || podNode.JoinedLater
 }
 
@@ -137,15 +138,15 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// Without the node's address, its NodePort cannot be used. If the NodePortStates of other ("spare") nodes can forward to the pod,
-	// mark the pod as down, so that Choose adds them.
+	// Without the node's address, its NodePort cannot be used. If the NodePorts of other ("spare") nodes can forward to the pod, mark the pod
+	// as down, so that Choose adds those NodePorts.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy {
 			pod.State = Down
 		}
 		return pod
 	}
-	// The NodePort is down too, so it is no better than the pod IP.
+	// If the NodePort is down too, it is no better than the pod IP.
 	if b.allowsPodIPs() && n.NodePortStates[ipFamily] == Down && !pod.ambiguous {
 		return pod
 	}
@@ -187,6 +188,7 @@ func (t *Table) rank(p Peer) int {
 	return p.State.rank()
 }
 
+// bestReadyRank returns the highest rank among the peers that are not draining.
 func (t *Table) bestReadyRank(peers []Peer) int {
 	best := Down.rank()
 	for _, p := range peers {
@@ -270,8 +272,8 @@ func (t *Table) unprobedPreference(address netip.Addr) int {
 	return preferenceNoRoute
 }
 
-// sparePeers returns the NodePortStates of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses
-// the IP family of the backend that has the better probe result.
+// sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. If the backend has both IP
+// families, it takes for each node the family with the better probe result.
 func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.SpareNodes {
@@ -296,10 +298,11 @@ func (t *Table) sparePeers(b *Backend) []Peer {
 	return peers
 }
 
-// mergeNodePorts merges the peers with the same NodePort, and weights it by its ready pods. It is draining only if all its pods are.
+// mergeNodePorts merges the peers that have the same NodePort into one peer, whose weight is the number of its ready pods. That peer is
+// draining only if all its pods are.
 func mergeNodePorts(peers []Peer) []Peer {
 	indexOf := map[netip.AddrPort]int{}
-	out := peers[:0]
+	out := peers[:0] // filters in place
 	for _, p := range peers {
 		if p.Way != WayNodePort {
 			out = append(out, p)

@@ -17,8 +17,10 @@ import (
 
 // cluster is the planner's state for one Kubernetes cluster.
 type cluster struct {
-	name      string // "" if only one cluster is configured
-	qualifier string // the name, except that it is "" for the home cluster; it prefixes node names, and is the key in podNetworks
+	name string // "" if only one cluster is configured
+	// qualifier is the same as name, except that it is "" for the home cluster. It is the prefix of the cluster's node names, as in
+	// "green/n1", and the cluster's key in Planner.podNetworks.
+	qualifier string
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
 	joinedLater bool
@@ -66,8 +68,7 @@ func HasNodes(s *snapshot.Snapshot) bool {
 // It assumes that they do if the earlier cluster's pod CIDRs are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
 	if len(earlier.podCIDRs.values) == 0 {
-		// Without known pod CIDRs, only a cluster that certainly has no nodes is safe.
-		// Unread lists the kinds of objects that could not be read.
+		// The earlier cluster has no known pod CIDRs. It may still have pods, unless it certainly has no nodes.
 		nodesUnread := slices.ContainsFunc(earlier.objects.UnreadableKinds, func(u snapshot.Unread) bool { return u.Kind == "Node" })
 		return len(earlier.objects.Nodes) > 0 || nodesUnread
 	}
@@ -149,8 +150,8 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	if usesHostNetwork {
 		return false
 	}
-	// If the pod networks overlap, or did so earlier, require a successful probe. With WayDirect (plain kernel routing), the pod
-	// is only assumed to be up.
+	// If the pod networks overlap, or did so earlier, require a successful probe. WayDirect (plain kernel routing) does not count, because
+	// such a pod is only assumed to be up.
 	if n.RequiresProbe {
 		probeSucceeded := pod.Way != WayDirect && pod.State == Up
 		return !probeSucceeded
@@ -162,8 +163,8 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	if belongsToNode {
 		return false
 	}
-	// The address is outside its node's prefixes.
-	// Trust it only in the cluster that joined first, and only outside other clusters' pod CIDRs.
+	// The address is outside its node's prefixes, so another cluster may have it too. Trust it only if the node's cluster joined first, and
+	// the address is outside the pod CIDRs of all other clusters.
 	return n.JoinedLater || t.inOtherCluster(b.Cluster, podIP)
 }
 

@@ -23,7 +23,8 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 			return true
 		}
 		pod := t.podPeer(b, e) // its State says whether this host can reach the pod IP
-		// If the node actively rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
+		// An unreachable pod calls for a NodePort, except if its node actively rejects the connections. The cause is then a NetworkPolicy, and a
+		// NodePort would not help.
 		if pod.State == Down && !n.Rejects {
 			return true
 		}
@@ -31,5 +32,6 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 			podReachable = true
 		}
 	}
+	// Nothing calls for a new companion. Keep an existing one until a pod has responded directly.
 	return hasCompanion && !podReachable
 }

@@ -8,7 +8,7 @@ import (
 // Reason says why an address must not be used as an upstream.
 type Reason string
 
-// The reasons, in the order in which they are checked. Allowed is the zero value.
+// These are the reasons. Allowed, the zero value, means that the address may be used.
 const (
 	Allowed     Reason = ""
 	Invalid     Reason = "not an address"
@@ -29,7 +29,8 @@ type Config struct {
 	AllowLoopback bool
 	// Deny refuses more networks.
 	Deny []netip.Prefix
-	// Allow makes exceptions from all rules, except for unspecified, loopback and multicast addresses and the ControlPlane.
+	// Allow lists networks that are accepted although a rule would refuse them. It has no effect on unspecified, loopback and multicast
+	// addresses, or on the ControlPlane.
 	Allow []netip.Prefix
 	// OwnAddresses are the addresses of this host, its virtual ones included.
 	OwnAddresses []netip.Addr
@@ -171,14 +172,14 @@ func (l *DenyList) whyNodeRefused(a netip.Addr) Reason {
 	if why := l.WhyAddressRefused(a); why != APIServer {
 		return why
 	}
-	// The denied networks come after the API servers in the order of the rules, so they have not been checked yet.
+	// WhyAddressRefused has stopped at the rule for API servers, before it has checked the denied networks. So check them here.
 	if anyPrefixContains(l.deny, normalizeAddr(a)) {
 		return Denied
 	}
 	return Allowed
 }
 
-// thisNetwork is 0.0.0.0/8 (RFC 1122 section 3.2.1.3): Linux sends 0.0.0.0 to itself.
+// thisNetwork returns 0.0.0.0/8, "this network" in RFC 1122 section 3.2.1.3. Linux delivers a connection to 0.0.0.0 to the host itself.
 func thisNetwork() netip.Prefix { return netip.PrefixFrom(netip.IPv4Unspecified(), 8) }
 
 func broadcast() netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, 255}) }

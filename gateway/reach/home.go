@@ -16,10 +16,11 @@ import (
 // the route to that block would send the database's traffic to that node. The Planner, which decides the routes, refuses such a block.
 // p.input is its current input.
 
+// isHome reports whether c is the home cluster. The qualifier is the prefix of a cluster's node names, and only the home cluster has none.
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
-// updateHomeServers collects the home cluster's backend addresses that are not pods, such as a server behind a Service without a
-// selector. It reports whether the list has changed.
+// updateHomeServers sets p.homeBackendIPs to the "home servers": the home cluster's backend addresses that are not pods, such as a server
+// behind a Service without a selector. before is the previous input. The result says whether the list has changed.
 func (p *Planner) updateHomeServers(before *Input) bool {
 	if len(p.input.Snapshot.Clusters) == 0 { // there is only one cluster
 		p.homeBackendIPs = nil
@@ -27,7 +28,7 @@ func (p *Planner) updateHomeServers(before *Input) bool {
 	}
 	// Rebuild the list only if a second cluster has just been added, or if a change affects such addresses.
 	outdated := len(before.Snapshot.Clusters) == 0
-	for old, next := range before.Upstreams.Changes(p.input.Upstreams) {
+	for old, next := range before.Upstreams.Changes(p.input.Upstreams) { // old is nil for an added entry, and next for a removed one
 		outdated = outdated || !slices.Equal(before.externalPeers(old), p.input.externalPeers(next))
 	}
 	for old, next := range before.Backends.Changes(p.input.Backends) {
@@ -81,7 +82,8 @@ func (p *Planner) hijackReason(to netip.Prefix) string {
 	// The list is sorted, so the addresses inside the prefix are adjacent.
 	at, _ := slices.BinarySearchFunc(p.homeBackendIPs, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeBackendIPs) && to.Contains(p.homeBackendIPs[at]); at++ {
-		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
+		// If the address is in a pod block of the home cluster, the two clusters merely have overlapping pod networks. separateClusters handles
+		// that case.
 		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeBackendIPs[at])); !isPod {
 			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeBackendIPs[at])
 		}
@@ -89,24 +91,26 @@ func (p *Planner) hijackReason(to netip.Prefix) string {
 	return ""
 }
 
-// dropNodesInHomeBlocks disables each node of another cluster whose address is inside a pod block of the home cluster. No route may
-// cover a node's address, so such a node would otherwise cause the route to that block to be removed.
+// dropNodesInHomeBlocks disables each node of another cluster whose address is inside a pod block of the home cluster. The planner refuses
+// any route that covers a node's address. So if such a node were kept, the home cluster's block would lose its route.
 func (p *Planner) dropNodesInHomeBlocks() {
-	if p.home.overlappingCluster != "" { // there are no routes to the home cluster's pods anyway
+	if p.home.overlappingCluster != "" { // the home cluster's pod network overlaps an earlier cluster's, so it has no routes to lose
 		return
 	}
 	for _, n := range p.nodeList {
-		// A node has one site for each IP family, which holds its address and the next hop towards it.
-		// An address on a network that this host is directly connected to is always accepted.
-		for _, s := range n.accessByFamily {
-			if n.cluster.isHome() || !s.address.IsValid() || s.routeToNode.connected {
+		// accessByFamily has one entry for each IP family, with the node's address and this host's route to it. An address on a network that this
+		// host is directly connected to is always accepted.
+		for _, access := range n.accessByFamily {
+			if n.cluster.isHome() || !access.address.IsValid() || access.routeToNode.connected {
 				continue
 			}
 			// Ignore a block that is too large to be a plausible pod CIDR.
-			if block, found := p.home.podCIDRs.find(singleIPPrefix(s.address)); found && block.Bits() >= minPrefixLen(block) {
+			if block, found := p.home.podCIDRs.find(singleIPPrefix(access.address)); found && block.Bits() >= minPrefixLen(block) {
 				n.addRefusal("status.addresses", fmt.Sprintf(
-					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address", s.address, block))
-				// Without addresses and blocks, the node gets no routes or NodePorts. Its pod IPs must not be used without a successful probe.
+					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address",
+					access.address, block))
+				// Without addresses and blocks, the node gets no routes or NodePorts. mayOverlapOtherCluster keeps its pod IPs from being used until a
+				// probe has succeeded.
 				n.accessByFamily = [familyCount]nodeAccess{}
 				n.podCIDRs = nil
 				n.mayOverlapOtherCluster = true
@@ -117,14 +121,15 @@ func (p *Planner) dropNodesInHomeBlocks() {
 
 // updateOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
 func (p *Planner) updateOtherNodes() {
-	others := map[netip.Addr]bool{}
-	for _, l := range p.drainingRoutes { // the routes that are draining before their removal
-		others[l.route.Via] = p.isNodeOfOtherCluster[l.route.Via]
+	isOfOtherCluster := map[netip.Addr]bool{}
+	// An old route that is still draining may lead to a deleted node, so keep the previous entry for its next hop.
+	for _, draining := range p.drainingRoutes {
+		isOfOtherCluster[draining.route.Via] = p.isNodeOfOtherCluster[draining.route.Via]
 	}
 	for _, n := range p.nodeList {
 		if !n.cluster.isHome() {
 			for _, a := range n.addresses {
-				others[a] = true
+				isOfOtherCluster[a] = true
 			}
 		}
 	}
@@ -132,9 +137,9 @@ func (p *Planner) updateOtherNodes() {
 	for _, n := range p.nodeList {
 		if n.cluster.isHome() {
 			for _, a := range n.addresses {
-				others[a] = false
+				isOfOtherCluster[a] = false
 			}
 		}
 	}
-	p.isNodeOfOtherCluster = others
+	p.isNodeOfOtherCluster = isOfOtherCluster
 }

@@ -18,12 +18,12 @@ type drainingRoute struct {
 	nextCheck         time.Time // zero before the first check
 }
 
-// setRoutes replaces the routes of a path (the way to one node's pods) by a copy of next. Dropped routes become leftovers.
+// setRoutes replaces the routes of a path (the way to one node's pods) by a copy of next. The dropped routes start draining.
 func (p *Planner) setRoutes(path *podPath, next []Route) {
 	if slices.Equal(path.routes, next) {
 		return
 	}
-	// First turn all old routes into leftovers, and then take back the routes that next still contains, recording this path as their owner.
+	// First mark all old routes as draining. Then take back the routes that next contains, and record this path as their owner.
 	for _, r := range path.routes {
 		delete(p.routeOwners, r.To)
 		p.drainingRoutes[r.To] = &drainingRoute{route: r}
@@ -37,8 +37,9 @@ func (p *Planner) setRoutes(path *podPath, next []Route) {
 	p.needsAnotherRound = true // other nodes may be affected, so the planner must look at them again
 }
 
-// adoptInstalledRoutes turns the routes that are installed when the daemon starts into leftovers. Only the VIP process (headgate's
-// privileged network process), which installs the routes, knows all of them. So this is repeated until that process responds.
+// adoptInstalledRoutes takes over the routes that were already installed when the daemon started. It marks them as draining, so that they
+// are removed unless a plan needs them. Only the VIP process, which installs the routes, knows all of them. So this is repeated for each
+// plan until that process responds.
 func (p *Planner) adoptInstalledRoutes() {
 	if p.installedRoutesKnown {
 		return
@@ -66,36 +67,36 @@ func (p *Planner) adoptInstalledRoutes() {
 	}
 }
 
-// removeDrainedRoutes removes the leftovers that are drained or harmful.
+// removeDrainedRoutes removes the draining routes that are harmful, or whose drain period is over.
 func (p *Planner) removeDrainedRoutes() {
-	var due prefixMap[*drainingRoute] // the leftovers to check now, in a map with longest-prefix matching
-	for to, l := range p.drainingRoutes {
+	var due prefixMap[*drainingRoute] // the draining routes to check now, in a map with longest-prefix matching
+	for to, draining := range p.drainingRoutes {
 		switch {
-		case p.isHarmful(l.route):
+		case p.isHarmful(draining.route):
 			delete(p.drainingRoutes, to)
 			p.routesChanged = true
-		case !p.waitingUntil(l.nextCheck): // the check is due
-			due.add(to, l)
+		case !p.waitingUntil(draining.nextCheck): // waitingUntil is false once that time has come
+			due.add(to, draining)
 		}
 	}
 	if len(due.values) == 0 {
 		return
 	}
-	needed := p.neededLeftovers(&due)
-	for to, l := range due.values {
-		isFirstCheck := l.nextCheck.IsZero()
-		// The proxy may still use the endpoints of an earlier plan, until it has applied the latest plan.
+	needed := p.neededDrainingRoutes(&due)
+	for to, draining := range due.values {
+		isFirstCheck := draining.nextCheck.IsZero()
+		// Until the proxy has applied the latest plan, it may still send requests to the endpoints of an earlier plan.
 		proxyIsBehind := !isFirstCheck && !p.input.LastPlanIsApplied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
-		if !isFirstCheck && !keep && !l.neededAtLastCheck {
+		if !isFirstCheck && !keep && !draining.neededAtLastCheck {
 			delete(p.drainingRoutes, to)
 			p.routesChanged = true
 			continue
 		}
-		l.neededAtLastCheck = keep
-		l.nextCheck = p.input.Now.Add(p.input.Options.RouteDrainTime)
-		p.waitingUntil(l.nextCheck) // schedules a new plan for that time
+		draining.neededAtLastCheck = keep
+		draining.nextCheck = p.input.Now.Add(p.input.Options.RouteDrainTime)
+		p.waitingUntil(draining.nextCheck) // schedules a new plan for that time
 	}
 }
 
@@ -116,7 +117,7 @@ func (p *Planner) isHarmful(r Route) bool {
 	if p.isNodeOfOtherCluster[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
-	// The route is wrong if its pod CIDR now belongs to a node other than the next hop, and that node has endpoints in it.
+	// The route is wrong if its pod CIDR belongs to a node other than the next hop, and that node has endpoints in it.
 	_, owner := p.nodesByBlock.find(r.To)
 	if owner == nil || slices.Contains(owner.addresses, r.Via) {
 		return false
@@ -124,9 +125,9 @@ func (p *Planner) isHarmful(r Route) bool {
 	return slices.ContainsFunc(owner.endpoints, func(e nodeEndpoint) bool { return r.To.Contains(e.address.Addr()) })
 }
 
-// neededLeftovers returns the leftover routes that are still the only route to some endpoint. That is the case if the endpoint's Node is
-// deleted or unusable, or if the link to it is down.
-func (p *Planner) neededLeftovers(routes *prefixMap[*drainingRoute]) map[netip.Prefix]bool {
+// neededDrainingRoutes returns those of the given routes that are still the only route to some endpoint. That is the case if the endpoint's
+// Node is deleted or unusable, or if the link to it is down.
+func (p *Planner) neededDrainingRoutes(routes *prefixMap[*drainingRoute]) map[netip.Prefix]bool {
 	needed := map[netip.Prefix]bool{}
 	for b := range p.backends.All() {
 		// A cluster whose pod network overlaps that of an earlier cluster is never reached by routes.
@@ -140,7 +141,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*drainingRoute]) map[netip.P
 				continue
 			}
 			n := p.nodes[e.Node]
-			// A node's site says how this host reaches the node itself, in one IP family.
+			// podRouteTemplate is the route that the planner would add for this node's pods. It has no next hop if the node is unusable.
 			hasNextHop := n != nil && n.accessByFamily[familyOf(podIP)].podRouteTemplate.Via.IsValid()
 			if !hasNextHop || n.linkDown {
 				needed[to] = true
@@ -150,7 +151,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*drainingRoute]) map[netip.P
 	return needed
 }
 
-// listRoutes returns all routes that should be installed: the planned routes and the leftovers, sorted by destination.
+// listRoutes returns all routes that should be installed, both the planned and the draining ones, sorted by destination.
 func (p *Planner) listRoutes() []Route {
 	var routes []Route
 	for _, n := range p.nodeList {
@@ -158,8 +159,8 @@ func (p *Planner) listRoutes() []Route {
 			routes = append(routes, n.paths[i].routes...)
 		}
 	}
-	for _, l := range p.drainingRoutes {
-		routes = append(routes, l.route)
+	for _, draining := range p.drainingRoutes {
+		routes = append(routes, draining.route)
 	}
 	slices.SortFunc(routes, func(a, b Route) int { return a.To.Compare(b.To) })
 	return routes

@@ -12,8 +12,9 @@ import (
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
 //
-// In each IP family, a node's pod addresses form two groups ("paths"), each with its own recurring TCP probe: the addresses to which
-// this host already has exact routes, and those for which headgate may add routes. The node's NodePortStates have a third probe.
+// In each IP family, a node's pod addresses form two groups ("paths"). The host-routed path has the addresses to which this host already
+// has exact routes. The managed path has those for which headgate may add routes. Each path has a recurring TCP probe (path.check), and the
+// node's NodePorts have a third probe.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
@@ -117,7 +118,7 @@ func (p *Planner) liveness(n *node) State {
 	switch {
 	case anyUp:
 		return Up
-	case anyDown && !anyPending && n.lastGood != nil: // only a node that has worked before can be lost
+	case anyDown && !anyPending && n.lastGood != nil: // lastGood is set once the node has worked, and only such a node can be lost
 		return Down
 	}
 	return Pending
@@ -136,11 +137,11 @@ func (n *node) recordLiveness(liveness State, now time.Time) {
 }
 
 // updateFreeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
-// ready do not count. With several clusters, every cluster in use must have lost a majority, because otherwise the healthy clusters
-// take over.
+// ready do not count. With several clusters, the planner freezes only if every cluster that can get traffic (inUse) has lost a majority of
+// its nodes. If one cluster is still healthy, it takes over the traffic instead.
 func (p *Planner) updateFreeze() {
 	lost, counted := 0, 0
-	lostMinusLive := map[*cluster]int{}
+	lostMinusLive := map[*cluster]int{} // positive if a cluster has lost the majority of its nodes
 	for _, n := range p.nodeList {
 		state := p.liveness(n)
 		n.recordLiveness(state, p.input.Now)
@@ -190,12 +191,13 @@ func (p *Planner) networkPolicyMayExplainLoss() bool {
 // Frozen reports whether most nodes are lost at once, which is probably a fault of this host.
 func (p *Planner) Frozen() bool { return p.freezeReason != "" }
 
+// anyUp reports whether any NodePort or pod prefix of the node is reachable.
 func (s *NodeState) anyUp() bool {
 	return slices.Contains(s.NodePortStates[:], Up) || slices.ContainsFunc(s.Pods, func(prefix PrefixState) bool { return prefix.State == Up })
 }
 
-// keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze.
-// A node that died before the mass failure does not.
+// keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze. That applies only to the nodes that were
+// lost in the mass failure, and not to a node that had died earlier.
 func (p *Planner) keepsLastGoodState(n *node) bool {
 	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
 		return false
@@ -219,7 +221,8 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		// If a node has never worked, failing probes are no news. Only ARP or NDP then proves that it is gone.
+		// If a node has never worked, failing probes do not show that anything has changed. Such a node is listed only if it is dead according to
+		// ARP or NDP.
 		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
 		if neverWorkedAndNotDead || p.keepsLastGoodState(n) {
 			continue

@@ -29,9 +29,9 @@ type Route struct {
 	To netip.Prefix `json:"to"`
 	// Via is the address of the node: the next hop, or the far end of the tunnel.
 	Via netip.Addr `json:"via"`
-	// Interface is the link through which Via is reached. With a tunnel, it is the underlying link.
+	// Interface is the link through which Via is reached. With a tunnel, it is the link that carries the tunnel's packets.
 	Interface string `json:"interface"`
-	// Source is an address of this host that is not a VIP.
+	// Source is the source address for packets on this route. It is an address of this host, but never a VIP.
 	Source netip.Addr `json:"source"`
 	// Tunnel is zero if the node is on a connected network.
 	Tunnel Tunnel `json:"tunnel,omitzero"`
@@ -111,7 +111,7 @@ type ForeignRoute struct {
 	Interface string     `json:"interface,omitempty"`
 	// Source is an address of the host for this route that is not a VIP; zero if there is none.
 	Source netip.Addr `json:"source,omitzero"`
-	// Protocol names who made it, as `ip route` does: "static", "bird", "dhcp", or a number.
+	// Protocol names the program or mechanism that added the route, as `ip route` does: "static", "bird", "dhcp", or a number.
 	Protocol string `json:"protocol,omitempty"`
 	Metric   int    `json:"metric,omitempty"`
 	// Discards is set for blackhole, unreachable and prohibit routes.
@@ -127,13 +127,14 @@ type ProbeKey struct {
 	Path string
 }
 
-// MaxProbeTargets is how many endpoints are tried for one key.
+// MaxProbeTargets is how many addresses one probe tries in each round.
 const MaxProbeTargets = 3
 
 // Probe is the current result of a probe. The probe runs in rounds, each of which tries to connect to its targets. A round succeeds if
 // any target accepts the connection or resets it, because both prove that packets travel in both directions.
 type Probe struct {
-	// Up is set by the first round. After that, it changes only if several consecutive rounds agree.
+	// Up says whether the probe succeeds. The result of the first round sets it. After that, it changes only if several consecutive rounds
+	// agree.
 	Up bool `json:"up"`
 	// Attempts are the connection attempts of the last round.
 	Attempts []Attempt `json:"attempts"`

@@ -11,14 +11,14 @@ import (
 )
 
 // The gateway host is outside Kubernetes, so it may have no route to the pods. The Planner finds out, node by node, what works: it probes
-// pods over TCP, adds IP routes where they are missing, and falls back to NodePortStates. This file has three of its steps:
+// pods over TCP, adds IP routes where they are missing, and falls back to NodePorts. This file has three of its steps:
 //   - assignDestinations decides which prefixes of a node need a route.
-//   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePortStates can get traffic.
-//   - updateSpares picks a few "spare" nodes, whose NodePortStates lead to the pods of nodes that this host cannot reach.
+//   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePorts can get traffic.
+//   - updateSpares picks a few "spare" nodes, whose NodePorts lead to the pods of nodes that this host cannot reach.
 //
 // The Planner may serve several clusters. The "home" cluster is the main one, and the others may use the same pod addresses as it does.
 
-// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePortStates, and whether that works.
+// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
 // For example, a node has the pod CIDR 10.244.1.0/24, and the pods 10.244.1.2 and 10.244.9.7:
 //   - Its only "block" is the pod CIDR.
 //   - Its "destinations", the prefixes that need an IP route, are that block and 10.244.9.7/32.
@@ -29,10 +29,10 @@ type node struct {
 	object         *snapshot.Node          // outside the home cluster, its name has a cluster prefix, as in "green/n1"
 	addresses      []netip.Addr            // all addresses in the Node object
 	accessByFamily [familyCount]nodeAccess // how this host reaches the node itself: its address and next hop
-	ignoreReason   string                  // why it gets neither routes nor probes
-	podCIDRs       []netip.Prefix
-	blocksFrom     string    // the source from which the blocks were read
-	problems       []Problem // problems with its addresses and blocks
+	ignoreReason   string                  // why the node gets neither routes nor probes; "" for a normal node
+	podCIDRs       []netip.Prefix          // its blocks
+	blocksFrom     string                  // where the blocks were read, such as "spec.podCIDRs"
+	problems       []Problem               // problems with its addresses and blocks
 
 	cluster *cluster
 	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
@@ -47,7 +47,7 @@ type node struct {
 	endpoints         []nodeEndpoint
 	destinationsStale bool                     // the destinations must be recomputed
 	paths             [2 * familyCount]podPath // see hostRoutedPath and managedPath
-	nodePortChecks    [familyCount]probeState  // the probes of its NodePortStates
+	nodePortChecks    [familyCount]probeState  // the probes of its NodePorts
 
 	ignoresARP     [familyCount]bool // it does not respond to ARP or NDP
 	hasAnsweredARP bool              // it has responded to ARP or NDP before
@@ -86,7 +86,7 @@ const maxPerNode = 1024
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
 	prefix        netip.Prefix
-	hostRoute     hostRouteEntry // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
+	hostRoute     hostRouteEntry // the route that the host uses if headgate adds none; hostRoute.To is that route's prefix
 	refusalReason string         // why headgate must not add a route, or ""
 	outsideBlocks bool           // the address is in none of its node's blocks
 	blockOwner    *node          // the other node whose block contains the address, if any
@@ -99,6 +99,7 @@ type destination struct {
 // assignDestinations groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
 func (p *Planner) assignDestinations(n *node) {
 	n.destinationsStale = false
+	// Sort by address, which hasReadyPod relies on.
 	slices.SortFunc(n.endpoints, func(a, b nodeEndpoint) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
@@ -112,9 +113,9 @@ func (p *Planner) assignDestinations(n *node) {
 			continue
 		}
 		newlyManaged := !wasManaged[d.prefix]
-		d.routePending = newlyManaged
-		// Suppose that a BGP daemon has provided the host's route to these pods, and has now stopped. Probing the default route first
-		// would only prolong the outage. So if the node is on a connected network, add headgate's route at once.
+		d.routePending = newlyManaged // headgate cannot have installed a route for it yet
+		// Suppose that a BGP daemon has provided the host's route to these pods, and has stopped, so that the route is gone. Probing the default
+		// route first would only prolong the outage. So if the node is on a connected network, add headgate's route at once.
 		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
 		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
 		if hostRouteWasRemoved && n.accessByFamily[f].podRouteTemplate.isOnLink() {
@@ -126,12 +127,13 @@ func (p *Planner) assignDestinations(n *node) {
 		n.hostRoutedPath(f).destinations = hostRouted[f]
 		n.managedPath(f).destinations = managed[f]
 	}
-	for _, check := range n.checks() {
+	for _, check := range n.checks() { // all probes of the node must choose their targets again
 		check.stale = true
 	}
 }
 
-// previousDestinations returns the destinations of the managed paths, and the destinations to which the host had a non-default route.
+// previousDestinations describes the destinations that the node has so far. managed says for each one whether it is in a managed path, and
+// routed whether the host had a route to it other than the default route.
 func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 	managed = map[netip.Prefix]bool{}
 	routed = map[netip.Prefix]bool{}
@@ -196,7 +198,7 @@ func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *nod
 			return reason
 		}
 	}
-	if blockOwner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
+	if blockOwner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) { // guard.podCIDRs is the setting reach.podCIDRs
 		return "it is a public address in no node's block; list its network in reach.podCIDRs"
 	}
 	return ""
@@ -205,7 +207,8 @@ func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *nod
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
 func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 	a := endpoint.address.Addr()
-	// No route is needed if the Service only uses NodePortStates, or for a special address, or for a hostNetwork pod.
+	// No route is needed if the Service only uses NodePorts, for a special address such as a loopback address, or for a hostNetwork pod, which
+	// has the node's own address.
 	if !endpoint.settings.allowsPodIPs() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
@@ -227,12 +230,14 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 // node whose block contains the address, or nil.
 func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *node) bool {
 	if blockOwner != nil {
-		// A CNI such as Calico lends addresses between the nodes of a cluster. A manually written endpoint must not divert them.
+		// A CNI such as Calico lends addresses between the nodes of a cluster, so this can be a real pod. But a manually written endpoint must
+		// not be able to divert an address in another node's block.
 		return blockOwner.cluster == n.cluster && !endpoint.manuallyWritten
 	}
 	if n.cluster.joinedLater {
 		return false // The address may belong to the cluster that joined first.
 	}
+	// Trust a real pod's address. Trust a manually written one only if the setting reach.podCIDRs contains it.
 	return !endpoint.manuallyWritten || anyPrefixContains(p.guard.podCIDRs, endpoint.address.Addr())
 }
 
@@ -252,14 +257,15 @@ func (n *node) hasReadyPod(a netip.Addr) bool {
 // updateNode recomputes a node's state from the kernel's neighbour table (ARP and NDP) and the probe results.
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
-	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state.
+	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state. A node is Excluded if it
+	// is being deleted, or has the label that excludes it from external load balancers.
 	next := NodeState{Dead: n.dead, AvoidNodePort: !n.object.Ready || n.object.Excluded, Pods: p.prefixBuffer[:0]}
 	// Advance each path's state machine, and record the state of each destination.
 	for i := range n.paths {
 		path := &n.paths[i]
 		p.advancePath(n, path)
 		if path.state == Up {
-			n.mayOverlapOtherCluster = false
+			n.mayOverlapOtherCluster = false // a probe has succeeded
 		}
 		if path.nodeRejectsConnections() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
 			next.Rejects = true
@@ -291,7 +297,8 @@ func (p *Planner) updateNode(n *node) {
 	}
 }
 
-// updateNodePort returns the state of a node's NodePortStates. They are probed only while some backend needs them.
+// updateNodePort returns the state of a node's NodePorts in one IP family. They are probed only while some backend needs them. nodeState is
+// the node's new state, whose Pods are already filled in.
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
 	access := &n.accessByFamily[f]
 	check := &n.nodePortChecks[f]
@@ -300,7 +307,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		p.stopProbe(check)
 		return Down
 	}
-	// A spare node is also probed on the NodePortStates of Services whose own nodes are unreachable (see updateSpares).
+	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see updateSpares).
 	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
 	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
@@ -309,6 +316,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		if isSpare {
 			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
 		}
+		// Probe each endpoint at its NodePort on this node, instead of at its pod IP.
 		for i, endpoint := range endpoints {
 			endpoints[i].address = netip.AddrPortFrom(access.address, endpoint.settings.NodePort)
 		}
@@ -318,7 +326,8 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		check.stale = isSpare
 	}
 	state := p.evaluateProbe(check)
-	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
+	// A probe counts a TCP reset as success. But a TCP NodePort that has never accepted a connection is not being forwarded by kube-proxy, so
+	// it counts as down.
 	if state == Up && !check.everAccepted && !check.udpOnly {
 		return Down
 	}
@@ -352,7 +361,7 @@ func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
 	return slices.DeleteFunc(slices.Clone(endpoints), func(endpoint nodeEndpoint) bool { return endpoint.settings.Cluster != c.qualifier })
 }
 
-// maxSpares is the number of spare nodes per cluster. Their NodePortStates are used if a pod's own node is unreachable. Three are enough to
+// maxSpares is the number of spare nodes per cluster. Their NodePorts are used if a pod's own node is unreachable. Three are enough to
 // survive the loss of two.
 const maxSpares = 3
 
@@ -368,7 +377,7 @@ func (p *Planner) updateSpares() bool {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
-		// If a live node's NodePortStates are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
+		// If a live node's NodePorts are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
 		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
 		for f := range familyCount {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0

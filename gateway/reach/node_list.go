@@ -31,28 +31,28 @@ func nodesOf(clusters []*cluster) []listedNode {
 	return all
 }
 
-// syncNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
-// The Planner decides how this host reaches the pods of each node, so a node's state consists of its endpoints, IP routes and probe
-// results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
+// syncNodes updates the planner's nodes from the Node objects of the clusters. A node that still exists keeps its state: its endpoints, IP
+// routes and probe results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
 func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
-	old := p.nodes
-	p.nodes = map[string]*node{}
+	unmatchedNodes := p.nodes
+	p.nodes = map[string]*node{} // at first, this map gets only the new nodes; see below
 	p.nodeList = make([]*node, len(all))
 	for i, listed := range all {
 		name := listed.object.Name
-		n := old[name]
+		n := unmatchedNodes[name]
 		if n == nil {
 			n = newNode(listed.probeName)
 			p.nodes[name] = n
 		}
-		delete(old, name)
+		delete(unmatchedNodes, name)
 		n.object = listed.object
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	// The new nodes need their endpoints. addEndpoints skips nodes that are not in p.nodes, so the existing nodes are put back afterwards.
+	// Only the new nodes need their endpoints added. addEndpoints skips nodes that are not in p.nodes, so call it while the map has only the
+	// new nodes. Put the existing nodes back afterwards.
 	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
@@ -61,8 +61,8 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 	for _, n := range p.nodeList {
 		p.nodes[n.object.Name] = n
 	}
-	// Only the deleted nodes are left in old. Reset the connections to their pods if they are dead, and let their routes drain.
-	for _, n := range old {
+	// Only the deleted nodes are left in unmatchedNodes. Reset the connections to their pods if they are dead, and let their routes drain.
+	for _, n := range unmatchedNodes {
 		p.abandonDeletedNode(n)
 		p.releaseRoutes(n)
 	}
@@ -99,7 +99,7 @@ func (p *Planner) followRenames(all []listedNode) {
 	if !slices.ContainsFunc(p.nodeList, renamed) {
 		return
 	}
-	p.updateBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
+	p.updateBackends(sorted.List[*Backend]{}) // an empty list drops all endpoints, which refer to the old node names; Plan adds them again
 	// Index the nodes by their new names.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {

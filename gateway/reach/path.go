@@ -37,19 +37,19 @@ type podPath struct {
 
 	wantsManagedRoutes bool // this takes effect only if the node has a next hop; see usesManagedRoutes
 	routes             []Route
-	// These flags are set once a probe has succeeded through the respective routes.
+	// Each of these flags is set once a probe has succeeded, through the host's own routes or through managed routes.
 	hostRoutesWorked, managedRoutesWorked bool
 	failedTrials                          int // how often managed routes did not help
 	nextTrial                             time.Time
 	routeMissingSince                     time.Time // zero unless a managed route is missing from the kernel
 
 	way     Way        // how packets reach the pods, such as WayDefault or WayVXLAN
-	nextHop Route      // the next hop that the probes test
+	nextHop Route      // the route through which the probes go, without its destination
 	check   probeState // the TCP probes of the pods
 	state   State
 }
 
-// isOnLink reports whether r leads to a node on a connected network.
+// isOnLink reports whether r leads directly to a node on a connected network, without a tunnel.
 func (r Route) isOnLink() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
 func (pa *podPath) hasEndpoints() bool {
@@ -91,7 +91,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.wantsManagedRoutes = p.surelyNeedsManagedRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
-	// A node that ignores ARP or NDP is surely down if it has answered before, or if our routes need it as their next hop.
+	// A node that does not respond to ARP or NDP is surely down in two cases: it has responded before, or managed routes need it as their next
+	// hop. Otherwise it may only seem to be on this link, and the probe decides.
 	ignoresARP := n.dead || n.ignoresARP[path.family]
 	isSurelyDown := ignoresARP && (n.hasAnsweredARP || path.wantsManagedRoutes)
 	hasNoRoute := path.way == WayNone
@@ -100,30 +101,32 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.state = Down
 		return
 	}
-	probeState := p.probePath(n, path)
+	probeResult := p.probePath(n, path)
 	if ignoresARP {
-		// The probe keeps running. If it succeeds, the node is not really on this link, and readNeighbours then disregards ARP for it.
+		// The path counts as down, but the probe keeps running. If the probe succeeds, the node is not really on this link, and readNeighbours
+		// then stops judging the node by ARP.
 		path.state = Down
 		return
 	}
-	p.applyPathProbeResult(n, path, probeState)
+	p.applyPathProbeResult(n, path, probeResult)
 }
 
-func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeState State) {
-	if probeState == Up {
+// applyPathProbeResult updates a path from the result of its probe, which is Up, Down, or Pending if there is none yet.
+func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State) {
+	if probeResult == Up {
 		path.state = Up
 		path.managedRoutesWorked = path.managedRoutesWorked || path.usesManagedRoutes()
 		path.hostRoutesWorked = path.hostRoutesWorked || !path.wantsManagedRoutes
 		return
 	}
-	if probeState != Down { // The probe has no result.
+	if probeResult != Down { // The probe has no result.
 		if path.state == Down && !path.hasEndpoints() {
 			path.state = Pending // There is nothing left to probe, so forget the earlier failure.
 		}
 		return
 	}
-	// What to do after a first failure depends on whether the same route works for other nodes. The planner updates all nodes in
-	// several rounds, and their new results are only known after the first round.
+	// What to do after a first failure depends on whether the same route works for other nodes. The planner updates all nodes in several
+	// rounds, and in round 0 it has not seen the new results of the other nodes yet. So wait for the next round.
 	if path.state == Pending && p.round == 0 {
 		p.needsAnotherRound = true
 		return
@@ -165,16 +168,18 @@ func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 		if !d.hostRoute.usable() || n.mayOverlapOtherCluster {
 			return true
 		}
+		// blockOwner is set if the destination is a single pod whose address lies in the pod CIDR of another node.
 		if d.blockOwner == nil {
 			continue
 		}
-		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs a /32 or /128.
+		// If headgate or the host routes that CIDR to the other node, the pod needs a more specific route (/32 or /128) to its own node.
 		routedByHeadgate := d.blockOwner.managedPath(path.family).wantsManagedRoutes
 		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hostRoute.Via) {
 			return true
 		}
 	}
-	// If neither kind of route has given a result for this path yet, go by the results of other nodes behind the same host route.
+	// If this path has no result of its own yet, go by the other nodes that the same host route covers. Down means that their pods could only
+	// be reached through managed routes.
 	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
@@ -205,14 +210,15 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 		path.nextHop = Route{Via: existing.Via, Interface: existing.Interface}
 	}
 	if path.way != previousWay || path.nextHop != previousNextHop { // the earlier probe results are now meaningless
-		path.check.stale = true
+		path.check.stale = true // makes probePath set up the probe again
 	}
 	p.updateDestinationRoutes(path)
 }
 
-// updateDestinationRoutes sets the allowed routes of a path, and records for each destination whether its route is installed.
+// updateDestinationRoutes gives a path the managed routes that its destinations are allowed to have. For each destination, it records
+// whether the route has failed (routeError) or is still being installed (routePending).
 func (p *Planner) updateDestinationRoutes(path *podPath) {
-	routes := p.routeBuffer[:0]
+	routes := p.routeBuffer[:0] // reuses the memory of the previous call; setRoutes stores a copy
 	installFailed := false
 	for i := range path.destinations {
 		d := &path.destinations[i]
@@ -258,7 +264,7 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if holder := p.routeOwners[d.prefix]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
-	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining.
+	// Refuse a new route to a single pod (outsideBlocks) if the host has maxRoutes routes. Keep existing routes, also draining ones.
 	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
 	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
 		return "this host has too many routes to single pods"
@@ -266,7 +272,8 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	return ""
 }
 
-// installStatus returns the error from installing a route, and whether the installation is still pending.
+// installStatus returns what the VIP process has reported about a route: the error from installing it, and whether the report is still
+// outstanding.
 func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 	switch observed := p.input.Observed.Routes[r.To]; {
 	case observed.Route == r:
@@ -279,7 +286,8 @@ func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 
 const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
 
-// awaitRepair records that a route of the path is missing, and reports whether repairTime is still running.
+// awaitRepair records that a route of the path is missing. It returns true until the route has been missing for repairTime, and schedules a
+// new plan for that moment.
 func (p *Planner) awaitRepair(path *podPath) bool {
 	if path.routeMissingSince.IsZero() {
 		path.routeMissingSince = p.input.Now
@@ -321,7 +329,7 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
 	}
 	state := p.evaluateProbe(check)
-	onlyResets := state == Up && !check.everAccepted // a probe counts a TCP reset as success
+	onlyResets := state == Up && !check.everAccepted // a probe is Up even if the pods respond only with TCP resets
 	if onlyResets && p.distrustsResets(n, path) {
 		return Down
 	}
@@ -334,7 +342,8 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	if path.way != WayDefault || path.hostRoutesWorked {
 		return false
 	}
-	// A pod that only serves UDP always responds to the TCP probe with a reset. So distrust it only if adding a route is the likely fix.
+	// A pod that only serves UDP always responds to the TCP probe with a reset, so a reset is normal there. Distrust the reset only if adding
+	// a route is the likely fix.
 	if path.check.udpOnly {
 		return p.canAddRoutes(n, path) && p.managedRouteIsLikelyFix(n, path)
 	}
@@ -394,8 +403,9 @@ func (p *Planner) endFailedTrial(path *podPath) {
 	path.failedTrials++
 }
 
-// managedRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is
-// the usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
+// managedRouteIsLikelyFix reports whether a route via the node will probably make the pods reachable. If so, the planner adds the route
+// after one failed round of probes, without trying more pods first. This is the usual case: the node is on a connected network, and nothing
+// suggests that the default route leads to pods.
 func (p *Planner) managedRouteIsLikelyFix(n *node, path *podPath) bool {
 	return path.way == WayDefault && n.accessByFamily[path.family].podRouteTemplate.isOnLink() && !p.hostRouteIsProven(n, path)
 }
@@ -410,8 +420,9 @@ func (n *node) hostRouteKey(path *podPath) hostRouteKey {
 	return hostRouteKey{to: path.hostRoute().To, cluster: n.cluster.name}
 }
 
-// collectHostRouteStates records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
-// managed routes work. The result is applied to nodes that have no pods to probe.
+// collectHostRouteStates records for each of the host's routes whether it leads to pods. A route is Up if it works for at least one node.
+// It is Down if it works for none, and some node behind it is reached through managed routes instead. The planner uses these states for
+// nodes that have no probe result of their own.
 func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {

@@ -24,7 +24,8 @@ type Options struct {
 	Resolvers      []netip.Addr
 	ProbeInterval  time.Duration
 	RouteDrainTime time.Duration // how long an unneeded route is kept
-	// SNAT and VIPs decide the source addresses from which Services are probed.
+	// SNAT says how the kernel chooses the source address of forwarded connections. Together with VIPs, it decides the source addresses from
+	// which Services are probed.
 	SNAT SNAT
 	VIPs []netip.Addr
 }
@@ -32,7 +33,7 @@ type Options struct {
 // Input is everything that a plan depends on. The planner retains it, so the caller must not modify its contents afterwards.
 type Input struct {
 	Options  Options
-	Deny     *DenyList
+	Deny     *DenyList             // the addresses that must not be used as backends or nodes
 	Snapshot *snapshot.Snapshot    // the Kubernetes objects
 	Backends sorted.List[*Backend] // the Service ports with their endpoints
 	// Upstreams tell the planner which servers outside the clusters are in use.
@@ -100,15 +101,16 @@ type Planner struct {
 
 	home           *cluster     // the main cluster, whose Ingresses and Gateways are served
 	homeBackendIPs []netip.Addr // the home cluster's backends that are not pods, sorted
-	// isNodeOfOtherCluster is true for the node addresses of clusters other than the home.
-	// It remembers a deleted node while a route leads to it.
+	// isNodeOfOtherCluster is true for the address of each node that is not in the home cluster. The address of a deleted node stays in the
+	// map while a route still leads to it.
 	isNodeOfOtherCluster map[netip.Addr]bool
 
-	installedRoutesKnown bool                            // the routes from before the daemon's start are known
+	installedRoutesKnown bool                            // the planner has learned which routes were installed before the daemon started
 	routeOwners          map[netip.Prefix]*podPath       // the path that owns each route
 	drainingRoutes       map[netip.Prefix]*drainingRoute // routes that are draining before their removal
 	desired              Desired
-	abandoned            map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
+	// abandoned has the removed endpoints of dead nodes, whose connections are reset. The value is the time at which the entry expires.
+	abandoned map[netip.AddrPort]time.Time
 
 	hostRouteStates map[hostRouteKey]State      // whether each of the host's routes leads to pods
 	spares          []string                    // nodes whose NodePorts serve as a fallback
@@ -117,8 +119,8 @@ type Planner struct {
 	frozenSince     time.Time
 
 	// The following fields are the working state of one call of Plan.
-	routesChanged, targetsChanged bool
-	needsAnotherRound             bool // a step for one node may have changed something for another
+	routesChanged, targetsChanged bool // the list of routes, or the targets of the probes, must be rebuilt
+	needsAnotherRound             bool // updating one node may have changed something for another node
 	round                         int  // the iteration of updateUntilStable
 	recheck                       []ProbeKey
 	nextPlanAt                    time.Time
@@ -144,13 +146,13 @@ func (p *Planner) Plan(in Input) Plan {
 	p.input = in
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
-	// Bring the nodes, their endpoints and their pod prefixes up to date with the input.
+	// Bring the nodes, their endpoints and their pod prefixes up to date with the input. The "home servers" are p.homeBackendIPs.
 	homeServersChanged := p.updateHomeServers(&previous)
 	if homeServersChanged || in.topologyChanged(&previous) {
 		p.updateTopology()
 	}
 	p.updateBackends(in.Backends)
-	p.adoptInstalledRoutes()
+	p.adoptInstalledRoutes() // takes over the routes from before the daemon's start
 	for _, n := range p.nodeList {
 		if n.destinationsStale {
 			p.assignDestinations(n)
@@ -210,14 +212,14 @@ func (p *Planner) buildTable() *Table {
 	old := p.lastPlan.Table
 	changed := len(old.Nodes) != len(p.nodeList)
 	for _, n := range p.nodeList {
-		state := p.stateToPublish(n)
+		state := p.stateToPublish(n)                           // n.published is the node's state in the previous Table
 		if state != n.published && !state.equal(n.published) { // Comparing the pointers first is a shortcut.
 			n.published = state
 			changed = true
 		}
 	}
 	next := &Table{SpareNodes: p.spares, AllProbesFail: p.allPodProbesFail(), Routed: p.existingRoutePrefixes, PodNetworks: p.podNetworks}
-	if p.Frozen() { // keep the last good value, as for the nodes
+	if p.Frozen() { // During a freeze, AllProbesFail keeps its previous value, just as the nodes keep their states.
 		next.AllProbesFail = old.AllProbesFail
 	}
 	if !changed && next.equalExceptNodes(old) {
@@ -230,7 +232,8 @@ func (p *Planner) buildTable() *Table {
 	return next
 }
 
-// allPodProbesFail reports whether some probe of pods has failed, and none has succeeded. Only the cluster that joined first counts.
+// allPodProbesFail reports whether some probe of pods has failed, and none has succeeded. If there are several clusters, it looks only at
+// the nodes of the cluster that was added to this gateway first.
 func (p *Planner) allPodProbesFail() bool {
 	anyUp, anyDown := false, false
 	for _, n := range p.nodeList {
@@ -239,7 +242,7 @@ func (p *Planner) allPodProbesFail() bool {
 		}
 		for i := range n.paths {
 			path := &n.paths[i]
-			if path.check.active() {
+			if path.check.active() { // the path is being probed
 				anyUp = anyUp || path.state == Up
 				anyDown = anyDown || path.state == Down
 			}
@@ -270,6 +273,7 @@ func (n *node) checks() [3 * familyCount]*probeState {
 	}
 }
 
+// probeTargets returns the addresses that each active probe should connect to. It reuses the last plan's map if nothing has changed.
 func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 	if !p.targetsChanged {
 		return p.lastPlan.ProbeTargets
@@ -300,12 +304,12 @@ func (n *node) hasPendingWork() bool {
 func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.nodeList {
-		// Problems become Events in the home cluster, so skip the nodes of other clusters. They still appear in the report.
+		// Problems become Events in the home cluster, so skip the nodes of other clusters. `headgate reach` still shows those nodes.
 		if n.cluster.qualifier != "" { // The qualifier prefixes node names, as in "green/n1". The home cluster has none.
 			continue
 		}
 		problems = append(problems, n.problems...)
-		if n.dead && n.object.Ready && !p.keepsLastGoodState(n) {
+		if n.dead && n.object.Ready && !p.keepsLastGoodState(n) { // a node that was lost in a freeze is not reported
 			problems = append(problems, Problem{Node: n.object, Message: "the node is Ready, but does not answer ARP or neighbor solicitations " +
 				"of the edge host; its pods get no requests while others are left; check the node and its link"})
 		}

@@ -26,6 +26,7 @@ func (f family) String() string { return [...]string{"IPv4", "IPv6"}[f] }
 // singleIPPrefix returns the /32 or /128 prefix of an address.
 func singleIPPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
+// covers reports whether outer contains all addresses of inner.
 func covers(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
@@ -34,7 +35,7 @@ func covers(outer, inner netip.Prefix) bool {
 // has only two or three lengths.
 type prefixMap[T any] struct {
 	values  map[netip.Prefix]T
-	lengths [familyCount][]int // ascending
+	lengths [familyCount][]int // the prefix lengths in use, in ascending order
 }
 
 // add stores a value, unless the prefix already has one.
@@ -52,7 +53,7 @@ func (m *prefixMap[T]) add(p netip.Prefix, value T) {
 	}
 }
 
-// find returns the longest prefix that covers p, or zero values.
+// find returns the longest stored prefix that covers p, and its value. If there is none, it returns zero values.
 func (m *prefixMap[T]) find(p netip.Prefix) (match netip.Prefix, value T) {
 	for _, bits := range slices.Backward(m.lengths[familyOf(p.Addr())]) {
 		if bits > p.Bits() {

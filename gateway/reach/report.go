@@ -15,8 +15,9 @@ import (
 // plan wants, and p.input.Observed what was actually found in the kernel.
 //
 // The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together.
-// For example, node a has an IPv4 path with the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via
-// the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If it goes Down, requests use NodePortStates.
+// For example, a node has an IPv4 path with the destination 10.244.1.0/24. The path's Way is WayRoute, because headgate has added a route
+// via the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If the path goes Down, requests use the
+// node's NodePorts.
 
 // Report describes how this host reaches the pods of each node and Service.
 // `headgate reach -o json` prints this type, so fields may be added but never removed.
@@ -38,7 +39,7 @@ type NodeReport struct {
 	Node      string     `json:"node"`
 	Family    string     `json:"family,omitempty"`
 	Address   netip.Addr `json:"address,omitzero"`
-	Neighbour Neighbour  `json:"neighbour,omitempty"`
+	Neighbour Neighbour  `json:"neighbour,omitempty"` // whether the node responds to ARP or NDP
 	Way       Way        `json:"way"`
 	State     State      `json:"state"`
 	Why       string     `json:"why"`
@@ -121,14 +122,14 @@ func (n *node) isReported(path *podPath) bool {
 	if path.hostRouted {
 		return false
 	}
-	// A node that is used only through its NodePortStates has two empty paths, but still needs one line. The managed path provides it.
+	// A node that is used only through its NodePorts has two empty paths, but still needs one line. The managed path provides it.
 	bothPathsAreEmpty := len(n.hostRoutedPath(path.family).destinations) == 0
 	return bothPathsAreEmpty && n.nodePortChecks[path.family].active()
 }
 
 // effectiveWay returns the way that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) effectiveWay(path *podPath) (Way, State) {
-	// The path's state is the best state of any of its destinations.
+	// The path's state is the best state of any of its destinations. From best to worst, the ranks are Up, Pending and Down.
 	state := Down
 	for i := range path.destinations {
 		if s := path.stateOf(&path.destinations[i]); s.rank() > state.rank() && !n.linkDown {
@@ -167,7 +168,7 @@ func (p *Planner) Report() Report {
 				r.Nodes = append(r.Nodes, p.describePath(n, &n.paths[i]))
 			}
 		}
-		if len(r.Nodes) == countBefore {
+		if len(r.Nodes) == countBefore { // no path of this node is reported, but every node gets a line
 			r.Nodes = append(r.Nodes, describeIdle(n))
 		}
 	}
@@ -228,7 +229,7 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 	return r
 }
 
-// probeHints returns what the probes of a node's pods and NodePortStates add to the explanation of its state. Each hint starts with "; ".
+// probeHints returns what the probes of a node's pods and NodePorts add to the explanation of its state. Each hint starts with "; ".
 func (n *node) probeHints(path *podPath) string {
 	podCheck := &path.check
 	nodePortCheck := &n.nodePortChecks[path.family]
@@ -246,6 +247,7 @@ func (n *node) probeHints(path *podPath) string {
 	return hints
 }
 
+// explainState returns a sentence for the user that says why a path has its state.
 func (p *Planner) explainState(n *node, path *podPath) string {
 	switch {
 	case n.linkDown:
@@ -311,7 +313,8 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.input.Options.VXLANPort)
 }
 
-// Describe reports how each load-balancing target (peer) of an upstream is reached. b holds the upstream's pods in one cluster.
+// Describe reports how each peer of an upstream is reached. A peer is an address to which the proxy sends requests: a pod, a NodePort or
+// the ClusterIP. b holds the upstream's pods in one cluster.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	choice := t.Choose(b) // uses each pod directly if its node's probes succeed, and otherwise the node's NodePort
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
@@ -320,6 +323,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 		r.UnreachableNodes = choice.UnreachedNodes
 		r.Unreachable = choice.AllDown
 	}
+	// Go through the peers that the proxy really uses (u.Peers), and take the way to each one from the choice.
 	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
 	for _, peer := range choice.Peers {
 		chosen[peer.Address] = peer
@@ -343,7 +347,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	return r
 }
 
-// AddVerdicts puts each verdict into the report of its upstream.
+// AddVerdicts adds the results of probing the Services to the reports of their upstreams.
 func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 	byUpstream := map[model.UpstreamID][]ServiceVerdict{}
 	for _, v := range verdicts {
@@ -358,7 +362,7 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 
 // FilterByName filters the report by a node name, or by a Service given as "namespace/name" or "namespace/name/port".
 func (r Report) FilterByName(name string) Report {
-	nodes := map[string]bool{name: true}
+	nodes := map[string]bool{name: true} // the nodes to keep
 	services := []ServiceReport{}
 	for _, s := range r.Services {
 		// If name selects this Service, keep it together with all its nodes. Otherwise treat name as a node, and keep only the peers on it.

@@ -9,7 +9,7 @@ import (
 
 // routeGuard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
 // diverts the traffic of the whole host. For example, a Node whose pod CIDR contains this host's DNS server must not get a route.
-// For routes, the setting upstreams.allow overrides only upstreams.deny, and none of the built-in rules.
+// The setting upstreams.allow can permit a route that upstreams.deny forbids, but cannot override any other rule of the guard.
 type routeGuard struct {
 	denyList  *DenyList
 	podCIDRs  []netip.Prefix     // the setting reach.podCIDRs; if it is not empty, every route must lie within it
@@ -65,7 +65,8 @@ func (g *routeGuard) whyForbidden(to netip.Prefix) string {
 	if to.Bits() < minPrefixLen(to) {
 		return fmt.Sprintf("it is larger than a /%d", minPrefixLen(to))
 	}
-	// Find the first protected address at or after the start of the prefix.
+	// Find the first protected address at or after the start of the prefix. The list is sorted, so if the prefix contains any protected
+	// address, it contains this one.
 	at, _ := slices.BinarySearchFunc(g.protected, to.Addr(), func(v protectedAddress, a netip.Addr) int { return v.address.Compare(a) })
 	if at < len(g.protected) && to.Contains(g.protected[at].address) {
 		return fmt.Sprintf("it covers %s, %s", g.protected[at].address, g.protected[at].description)

@@ -8,8 +8,9 @@ import (
 // Services are probed individually to detect a NetworkPolicy that blocks the gateway. This file chooses the endpoints to probe and the
 // source address, and service_verdict.go evaluates the results. The results are only reported; they never change routing.
 
-// ControlPort is probed when a pod does not answer on the port of its Service. It is the port of the discard protocol, on which pods
-// normally do not listen. A NetworkPolicy drops that probe as well, whereas a pod with a full accept queue answers it with a reset.
+// ControlPort is probed when a pod does not answer on the port of its Service, to tell two causes apart. It is the port of the discard
+// protocol, on which pods normally do not listen. If a NetworkPolicy is the cause, it drops this probe as well. If the pod merely has a
+// full accept queue, it answers this probe with a reset.
 const ControlPort = 9
 
 // ServicePath is a Service together with the way in which traffic enters it. A Service that is both behind an Ingress and of type
@@ -58,8 +59,8 @@ func (t *Table) Sample(b *Backend) []Peer {
 	return sample[:min(len(sample), MaxProbeTargets)]
 }
 
-// worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. This is also
-// true if no pod on the node responds, as long as the node is alive and headgate's own route leads to it.
+// worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. That can hold even
+// for a peer that is Down: if headgate's own route leads to the node, and the node is alive, the packets do arrive.
 //
 // p.State is the result of the probes of the network path, and p.Way says how packets get to the peer.
 func worthProbing(p Peer) bool {
@@ -84,7 +85,7 @@ type SNAT struct {
 	// AlwaysVIP is the setting "vip.snat: vip". NeverVIP is "vip.snat: host", with which the source is the host's address.
 	// By default, neither is set.
 	AlwaysVIP, NeverVIP bool
-	// BGP is set if addresses outside the host's subnets are announced to routers.
+	// BGP is set if VIPs outside the host's subnets are announced to routers.
 	BGP bool
 }
 
@@ -95,9 +96,11 @@ type Source struct {
 	Interface string
 }
 
-// Source returns the source address that pods see. vip is ServicePath.VIP, and hostAddress is the address from which the host
-// itself connects to these pods. The second result is false if probing is impossible: for a source VIP outside the host's subnets, a
-// router decides which host gets the replies.
+// Source returns the source address that pods see in the gateway's connections, which a probe must use too. vip is ServicePath.VIP, and
+// hostAddress is the address from which the host itself connects to these pods.
+//
+// The second result is false if probing is impossible. That is the case if the source may be a VIP outside the host's subnets, because a
+// router then decides which host gets the replies.
 func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	if !vip.IsValid() || s.NeverVIP {
 		return Source{Address: hostAddress}, true

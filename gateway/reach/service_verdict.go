@@ -32,7 +32,7 @@ type ServiceVerdict struct {
 	VIP    netip.Addr   `json:"shared,omitzero"`
 	Source netip.Addr   `json:"source"`
 	State  ServiceState `json:"state"`
-	// Advice explains the states blocked and silent, and names the NetworkPolicy rule that admits the source.
+	// Advice explains the states blocked and silent, and names the NetworkPolicy rule that would admit the source.
 	Advice string `json:"advice,omitempty"`
 }
 
@@ -51,8 +51,8 @@ type ServiceRound struct {
 func (o Outcome) Answered() bool { return o == ProbeConnected || o == ProbeReset }
 
 const (
-	// confirmRounds must fail in a row before a Service is reported. A CNI takes some seconds to apply policies to a new pod, and a dead
-	// node takes some seconds to be noticed.
+	// confirmRounds is the number of rounds that must fail in a row before a Service is reported. A CNI takes some seconds to apply policies
+	// to a new pod, and a dead node takes some seconds to be noticed.
 	confirmRounds = 3
 	// roundsBetweenControlProbes is the number of rounds after which the control port of a reachable Service is probed again.
 	roundsBetweenControlProbes = 20
@@ -99,12 +99,13 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	case rejectedNow || slices.Contains(round.Outcomes, ProbeTimedOut):
 		m.sawRejection = m.sawRejection || rejectedNow
 		m.recordFailure(path, round)
-	default: // the pods are gone or have no route, which the probes of their nodes report
+	default: // the pods are gone or have no route; the probes of their nodes report that, so give no verdict here
 		*m = ServiceMonitor{}
 	}
 }
 
-// recordAnswer records a round in which some pod has answered, even if only with a reset.
+// recordAnswer records a round in which some pod has answered, even if only with a reset. If the round has probed the control port too, it
+// notes whether that port is filtered.
 func (m *ServiceMonitor) recordAnswer(state ServiceState, round ServiceRound) {
 	m.Verdict.State = state
 	m.Verdict.Advice = ""
@@ -140,7 +141,8 @@ func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state 
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
 	}
-	// A pod's control port cannot be reached through a NodePort. If that port is filtered anyway, only an ICMP rejection is proof.
+	// Timeouts prove a filter only if the control port normally answers. That port cannot be probed through a NodePort at all. And if it was
+	// filtered even while the Service worked, only an ICMP rejection is proof.
 	lacksProof := viaNodePort || (m.controlPortFiltered && !m.sawRejection)
 	if lacksProof {
 		return ServiceSilent, fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)

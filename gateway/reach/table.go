@@ -19,25 +19,25 @@ const (
 // rank is higher for the better state.
 func (s State) rank() int { return slices.Index([]State{Down, Pending, Up}, s) }
 
-// Table says which pods and NodePortStates this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
+// Table says which pods and NodePorts this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
 //
 // The gateway host is outside the cluster, so it finds out by probing. For example, if the pods in 10.244.1.0/24 are Down, but the
-// NodePortStates of their node are Up, requests for these pods can go through a NodePort instead.
+// NodePorts of their node are Up, requests for these pods can go through a NodePort instead.
 type Table struct {
 	// Nodes has the state of each node by name. An unchanged state keeps its pointer from one Table to the next.
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
-	// SpareNodes are the nodes whose NodePortStates are used if a pod's own node is unreachable.
+	// SpareNodes are the nodes whose NodePorts are used if a pod's own node is unreachable.
 	SpareNodes []string `json:"spares,omitempty"`
 	// AllProbesFail is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
 	AllProbesFail bool `json:"blocked,omitempty"`
 	// Routed lists the destinations of the host's existing routes, except for the pod CIDRs of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
-	// PodNetworks has the pod network of each cluster by name, where "" is the home cluster, which provides the routes.
-	// It is empty if there is only one cluster.
+	// PodNetworks has the pod network of each cluster by name. The key "" is the home cluster, which has the Ingresses and HTTPRoutes. The map
+	// is empty if there is only one cluster.
 	PodNetworks map[string]PodNetwork `json:"podNetworks,omitempty"`
 }
 
-// NodeState says which pods and NodePortStates of one node are reachable.
+// NodeState says which pods and NodePorts of one node are reachable.
 type NodeState struct {
 	Dead bool `json:"dead,omitempty"` // the node does not answer ARP or NDP
 	// AvoidNodePort is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
@@ -49,10 +49,10 @@ type NodeState struct {
 	JoinedLater bool `json:"later,omitempty"`
 	// RequiresProbe is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	RequiresProbe bool `json:"unproven,omitempty"`
-	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
+	// Pods has the state of each of the node's pod prefixes, the longest first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
-	// Addresses are the node's IP addresses, and NodePortStates says whether its NodePortStates are reachable there.
-	// Index 0 is IPv4, and 1 is IPv6.
+	// Addresses are the node's IP addresses, and NodePortStates says whether the NodePorts are reachable at each of them. Index 0 is IPv4, and
+	// 1 is IPv6.
 	Addresses      [familyCount]netip.Addr `json:"addresses"`
 	NodePortStates [familyCount]State      `json:"nodePorts"`
 }
@@ -118,7 +118,7 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 	changedNodes := map[string]bool{}
 	for _, nodes := range []map[string]*NodeState{t.Nodes, old.Nodes} {
 		for name := range nodes {
-			if t.Nodes[name] != old.Nodes[name] {
+			if t.Nodes[name] != old.Nodes[name] { // an unchanged state keeps its pointer
 				changedNodes[name] = true
 			}
 		}

@@ -73,16 +73,16 @@ func (p *Planner) updateTopology() {
 	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. Resolve
 	// overlapping pod networks, and keep the nodes of the other clusters from claiming the home cluster's pod addresses.
 	p.separateClusters(clusters)
-	p.home = clusters[0]
+	p.home = clusters[0] // in case no cluster is marked as the home
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
 		p.home = clusters[at]
 	}
 	p.dropNodesInHomeBlocks()
-	p.updateOtherNodes()
+	p.updateOtherNodes() // records which node addresses belong to the other clusters
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
-	// Accept the blocks to which a route is safe.
+	// Keep only the blocks to which a route is safe. The guard knows the addresses that no route may divert.
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
@@ -115,6 +115,7 @@ func (p *Planner) readClusterNodes(c *cluster) {
 			continue
 		}
 		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/") // nodes of additional clusters have a prefix, as in "green/n1"
+		// The CNI decides where a node's blocks are recorded. n.blocksFrom names that place, for messages.
 		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
 			n.podCIDRs = cilium[name].PodCIDRs
@@ -143,11 +144,12 @@ func (p *Planner) readClusterNodes(c *cluster) {
 	}
 }
 
-// pickNodeAddresses picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or
-// probes.
+// pickNodeAddresses chooses the addresses by which this host reaches a node. If the node has no usable address, it sets n.ignoreReason. The
+// endpoints of such an "ignored" node are used without routes or probes.
 func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	object := n.object
-	// Each CNI records a node's addresses in its own place. The caller passes Cilium's.
+	// Each CNI records a node's addresses in its own place. cniAddresses arrives with Cilium's addresses, if there are any. The other CNIs
+	// record theirs in the Node object.
 	switch {
 	case object.Flannel != nil:
 		cniAddresses = []netip.Addr{object.Flannel.IPv4.PublicIP, object.Flannel.IPv6.PublicIP}
@@ -162,12 +164,13 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	var usable []netip.Addr
 	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
-		denial := p.input.Deny.whyNodeRefused(a)
+		denial := p.input.Deny.whyNodeRefused(a) // Allowed, or the reason for the refusal; Own means an address of this host
 		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		}
-		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
+		// A node cannot be the next hop for a block that contains the node's own address. Oversized blocks, such as 0.0.0.0/0, do not count here,
+		// because they are refused later.
 		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
 		switch {
 		case denial != Allowed:
@@ -211,6 +214,7 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			access.podRouteTemplate = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
 		}
 	}
+	// If no route to the pods is possible, say why. If none of these cases applies, the template from the loop above stands.
 	switch {
 	case !p.input.Options.MayAddRoutes:
 		access.podRouteTemplate = Route{}
@@ -279,7 +283,7 @@ func (p *Planner) assignBlocks() {
 	podNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
 		claimed := n.podCIDRs
-		n.podCIDRs = nil
+		n.podCIDRs = nil          // the loop below puts the accepted blocks back
 		if n.ignoreReason != "" { // an ignored node needs no routes
 			continue
 		}

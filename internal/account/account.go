@@ -50,13 +50,16 @@ func Owner(folders ...string) (a Account, ok bool) {
 		if a, ok := find("", func(_ string, uid int) bool { return uid == int(stat.Uid) }); ok {
 			return a, true
 		}
+		// The owner has no entry in /etc/passwd, so use the folder's numeric IDs.
 		return Account{Name: strconv.Itoa(int(stat.Uid)), UID: int(stat.Uid), GID: int(stat.Gid)}, true
 	}
 	return Account{}, false
 }
 
+// find returns the first user in etc/passwd that wanted accepts, with the supplementary groups from etc/group.
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
-	const nameColumn, idColumn, gidColumn, membersColumn = 0, 2, 3, 3 // column indexes in passwd(5) and group(5)
+	// A line of passwd is "name:password:UID:GID:...", and a line of group is "name:password:GID:members".
+	const nameColumn, idColumn, gidColumn, membersColumn = 0, 2, 3, 3
 	for _, fields := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
 		uid, uidErr := strconv.Atoi(fields[idColumn])
 		group, groupErr := strconv.Atoi(fields[gidColumn])
@@ -171,7 +174,7 @@ func readRegular(path string) ([]byte, error) {
 // ShareNewFiles makes the files that this process creates readable for the account's group, until restore is called.
 // It changes the effective group and the umask of the process. Only root may call it.
 func (a Account) ShareNewFiles() (restore func(), err error) {
-	const keepRealGID = -1
+	const keepRealGID = -1 // makes Setregid leave the real group ID unchanged
 	previousGID := os.Getegid()
 	previousUmask := syscall.Umask(umask) // 022, as in the packaged systemd units
 	restore = func() {

@@ -24,8 +24,8 @@ const umask = 0o022
 // outputTimeout limits the wait for remaining output after the child has exited. An nginx that the child started may hold the pipe open.
 const outputTimeout = 200 * time.Millisecond
 
-// Reexec runs this process's command line again in a child process, as the account and with exactly the given capabilities (CAP_…). It
-// returns the child's exit code.
+// Reexec runs this process's command line again in a child process. The child runs as the user account a, with exactly the given
+// capabilities (CAP_…). Reexec returns the child's exit code.
 //
 // The child gets a new session and no terminal, so that it cannot inject input into root's terminal. Reexec forwards SIGHUP, and sends
 // SIGTERM when ctx ends.
@@ -38,7 +38,7 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 	cmd.WaitDelay = outputTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
 	hangups := make(chan os.Signal, 1)
-	if !signal.Ignored(syscall.SIGHUP) { // for example, nohup ignores it
+	if !signal.Ignored(syscall.SIGHUP) { // under nohup, SIGHUP is ignored and must stay so
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
@@ -120,19 +120,19 @@ func (a Account) withDroppedPrivileges(capabilities []int, f func() error) error
 // dropThreadPrivileges switches the current thread to the account, and keeps only the given capabilities.
 // See credentials(7) and capabilities(7).
 func (a Account) dropThreadPrivileges(capabilities []int) error {
-	var set [2]unix.CapUserData // the kernel splits the 64 capability bits into two 32-bit words
+	var capabilityWords [2]unix.CapUserData // the kernel splits the 64 capability bits into two 32-bit words
 	for _, c := range capabilities {
-		bit := uint32(1) << (c % 32)
-		set[c/32].Effective |= bit
-		set[c/32].Permitted |= bit
-		set[c/32].Inheritable |= bit
+		bit := uint32(1) << (c % 32) // capability c is bit c%32 of word c/32
+		capabilityWords[c/32].Effective |= bit
+		capabilityWords[c/32].Permitted |= bit
+		capabilityWords[c/32].Inheritable |= bit
 	}
 	for c := 0; c <= unix.CAP_LAST_CAP; c++ {
-		isKept := set[c/32].Permitted&(1<<(c%32)) != 0
+		isKept := capabilityWords[c/32].Permitted&(1<<(c%32)) != 0
 		if isKept {
 			continue
 		}
-		// Remove every other capability from the bounding set. EINVAL means that the kernel does not know this capability.
+		// Remove the unwanted capability from the bounding set. EINVAL means that the kernel does not know this capability.
 		if err := unix.Prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0, 0, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 			return fmt.Errorf("drop capability %d: %w", c, err)
 		}
@@ -150,10 +150,11 @@ func (a Account) dropThreadPrivileges(capabilities []int) error {
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, uintptr(a.UID), uintptr(a.UID), uintptr(a.UID)); errno != 0 {
 		return fmt.Errorf("setresuid: %w", errno)
 	}
-	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &set[0]); err != nil {
+	// Capset takes a pointer to the first word, and the kernel reads both words from there.
+	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &capabilityWords[0]); err != nil {
 		return fmt.Errorf("capset: %w", err)
 	}
-	// Ambient capabilities survive the exec of an unprivileged program.
+	// Make the capabilities ambient, because the exec of an unprivileged program would otherwise clear them.
 	for _, c := range capabilities {
 		if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, uintptr(c), 0, 0); err != nil {
 			return fmt.Errorf("keep capability %d: %w", c, err)

@@ -8,12 +8,12 @@ func Distance(a, b string) int {
 	twoRowsBack := make([]int, len(b)+1)
 	previousRow := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
-	for j := range row {
+	for j := range row { // row 0: turning "" into b[:j] takes j insertions
 		row[j] = j
 	}
 	for i := range len(a) {
 		twoRowsBack, previousRow, row = previousRow, row, twoRowsBack // the new row reuses the memory of the oldest
-		row[0] = i + 1
+		row[0] = i + 1                                                // this is row i+1: turning a[:i+1] into "" takes i+1 deletions
 		for j := range len(b) {
 			replaceCost := previousRow[j]
 			if a[i] != b[j] {

@@ -19,14 +19,14 @@ import (
 
 // convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
 func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
-	// rule.Extensions are the rule's ExtensionRef filters. A filter that is not marked as used makes the rule fail closed.
+	// rule.Extensions are the rule's ExtensionRef filters. A filter that is not marked as converted makes the rule fail closed.
 	for _, e := range rule.Extensions {
 		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
 		if o == nil || e.Kind != "HTTPRouteFilter" {
 			continue
 		}
 		e.Field.MarkConverted()
-		rule.From = append(rule.From, o.Field) // findings about the filter now affect this rule
+		rule.From = append(rule.From, o.Field) // From lists the rule's inputs, so that findings about the filter affect the rule too
 		if f := o.Get("spec.directResponse"); f.Exists() {
 			response := withoutEmpty(framework.Map{
 				"status":      cmp.Or(f.Key("statusCode").Int(), 200),
@@ -41,7 +41,7 @@ func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule
 // envoyVariable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
 var envoyVariable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
-// reportHeaderVariables warns if a rule's filters use such a variable. It searches their JSON, which report.CompactJSON returns.
+// reportHeaderVariables warns if a rule's filters use one of Envoy's variables. It searches the filters' JSON encoding.
 func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
 	if found := envoyVariable.FindString(report.CompactJSON(rule.Filters)); found != "" {
 		// A finding about the route as a whole is attached to its name.
@@ -53,7 +53,8 @@ func (c conversion) responseBody(f framework.Field) string {
 	return c.inlineOrConfigMap(f, "response.body")
 }
 
-// inlineOrConfigMap returns a value that is either inline or in a ConfigMap. In a ConfigMap, it reads the given key, or the only key.
+// inlineOrConfigMap returns a value that is either inline or in a ConfigMap. If the ConfigMap has only one key, it reads that key, whatever
+// its name. Otherwise it reads the given key.
 func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 	f.Key("type").MarkConverted()
 	ref := f.Key("valueRef")
@@ -100,7 +101,7 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	endpoint := o.Get("spec.endpoints").Items()[0]
 	portNumber := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
-	// Only the type Endpoints is converted. Any other value is not marked as used, so the report lists it.
+	// Only the type Endpoints is converted. Any other value is not marked as converted, so the report lists it.
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.MarkConverted()
 	}
@@ -146,8 +147,8 @@ func appProtocol(spec framework.Field) string {
 	return ""
 }
 
-// addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts
-// the Backend's spec.tls.
+// addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts the
+// Backend's spec.tls. host is the endpoint's hostname, or "" if the endpoint is an IP address.
 func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snapshot.Key, port int, host string) {
 	namesBackend := func(target framework.Field) bool {
 		return target.Key("kind").Peek() == "Backend" && target.Key("name").Peek() == backend.Name

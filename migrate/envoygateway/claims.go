@@ -57,8 +57,8 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 
 // oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
 func (c conversion) oidcMethod(section framework.Field) framework.Map {
-	// headgate reads the client ID and the client secret from one Secret, so generate it. It is named after the policy, plus "-oidc".
-	// Each entry is either a literal text, or a reference to a key of an existing Secret (secretKey).
+	// headgate reads the client ID and the client secret from one Secret, so generate that Secret. It is named after the policy, plus "-oidc".
+	// Each of its values is either a literal text, or a reference to a key of an existing Secret, which secretKey returns.
 	clientID := []framework.Value{{Text: section.Key("clientID").Text()}}
 	if ref := section.Key("clientIDRef"); ref.Exists() {
 		clientID = c.secretKey(ref, "client-id")
@@ -119,15 +119,15 @@ func providerReadsIDToken(provider, login framework.Field) bool {
 	return len(audiences) == 0 || slices.Contains(audiences, login.Key("clientID").Text())
 }
 
-// keySetValue wraps a JSON Web Key Set for a generated Secret. Reports may show it only if it certainly contains nothing but public keys.
-// In that case it goes into the field Text, and otherwise into Hidden, which reports redact.
+// keySetValue wraps a JSON Web Key Set as a value for a generated Secret. If the set certainly contains nothing but public keys, it goes
+// into the field Text, which reports show. Otherwise it goes into Hidden, which reports redact.
 func keySetValue(text string) framework.Value {
 	var set map[string][]map[string]any
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
 		return framework.Value{Hidden: text}
 	}
-	publicMembers := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
-	keyLists := slices.Collect(maps.Values(set)) // usually only the list "keys"
+	publicMembers := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u") // the members that a public key may have
+	keyLists := slices.Collect(maps.Values(set))                                                // usually only the list "keys"
 	for _, key := range slices.Concat(keyLists...) {
 		for member := range key {
 			if !slices.Contains(publicMembers, member) {
@@ -138,8 +138,8 @@ func keySetValue(text string) framework.Value {
 	return framework.Value{Text: text}
 }
 
-// jwtMethods converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp
-// and sub are optional, as in Envoy.
+// jwtMethods converts a JWT provider into one authentication method for each header or cookie that may hold the token. As in Envoy, the
+// claims exp and sub are optional, and so is aud if the provider lists no audiences.
 func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Map) {
 	audiences := provider.Key("audiences").Texts()
 	optional := []string{"exp", "sub"}
@@ -260,8 +260,9 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 	return entry
 }
 
-// requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies
-// the provider by its issuer and, if needed, its audiences.
+// requiredClaims converts a JWT principal into the required values of each claim. The principal names a provider, which an entry of
+// headgate's `allow` block cannot do. So the result requires the provider's issuer instead, and also its audiences if another provider has
+// the same issuer.
 func requiredClaims(principal framework.Field) map[string][]string {
 	claims := map[string][]string{}
 	providers := principal.Object().Get("spec.jwt.providers").Items()
@@ -298,6 +299,7 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		claim.Key("valueType").MarkConverted()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
+		// In these three cases, the converted claim would admit more clients than the original. The message below says why.
 		isRequiredTwice := claims[name] != nil
 		isScope := name == "scope" || name == "scp"
 		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")

@@ -30,7 +30,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
 	}
 	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
-		c.RequestSetting(f, "tls.protocols", "TLSv1.3")
+		c.RequestSetting(f, "tls.protocols", "TLSv1.3") // sets this key in headgate.yaml, on behalf of the field f
 	} else if f.Text() == "1.0" || f.Text() == "1.1" {
 		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
 	}
@@ -68,7 +68,9 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 			header.MarkConverted()
 		}
 	}
-	// If Envoy would pass a client certificate to the backend in this header, the field stays unmarked, because the backend may rely on it.
+	// With the header X-Forwarded-Client-Cert, Envoy can tell the backend about the client's certificate. If Envoy verifies clients or always
+	// forwards the header, the backend may rely on it. The field then stays unmarked, so that the routes fail closed. In all other cases, the
+	// Note marks it as converted.
 	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
 	f := spec.Get("headers.xForwardedClientCert")
 	if f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
@@ -81,7 +83,7 @@ func isRealIP(name string, value any) bool {
 	return strings.EqualFold(name, "X-Real-IP") && value == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
 }
 
-// dropRedundantRealIPHeader removes that redundant header from a rule's filters, and removes a filter that becomes empty.
+// dropRedundantRealIPHeader removes such an X-Real-IP header (see isRealIP) from a rule's filters, and removes a filter that becomes empty.
 func dropRedundantRealIPHeader(rule *framework.Rule) {
 	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
 		f := filter.RequestHeaderModifier
@@ -123,9 +125,11 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	}
 }
 
-// trustedProxies chooses the value of trustedProxies in headgate.yaml: the networks whose X-Forwarded-For is believed. Envoy has such a
-// setting for each Gateway, but headgate has only one. We take the first explicit list of networks. Failing that, a Gateway may have
-// numTrustedHops: 1, with which Envoy believes any sender. The private networks come closest to that.
+// trustedProxies chooses the value of trustedProxies in headgate.yaml: the networks whose X-Forwarded-For header is trusted. Envoy has such
+// a setting for each Gateway, but headgate has only one. So we take the first explicit list of networks that a policy has.
+//
+// If no policy has a list, a Gateway may still have numTrustedHops: 1, with which Envoy trusts any sender. We then trust the private
+// networks, which comes closest, unless that would weaken an IP rule.
 func (c conversion) trustedProxies() []string {
 	var withOneHop []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
@@ -144,8 +148,9 @@ func (c conversion) trustedProxies() []string {
 	return strings.Fields(privateNetworks)
 }
 
-// hasIPRulesThatTrustNoProxy reports whether some IP rule may so far have checked the connection's own address. If headgate trusted all
-// private networks, a client in one of them could pass such a rule with a forged X-Forwarded-For.
+// hasIPRulesThatTrustNoProxy reports whether the input may have an IP rule that checks the source address of the connection, and not
+// X-Forwarded-For. If headgate trusted all private networks, a client in one of them could pass such a rule with a forged header.
+// withOneHop lists the Gateways that already trust the header.
 func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) bool {
 	if len(c.Products) > 1 {
 		return true // Another product is migrated too, and we do not know its rules.
@@ -160,13 +165,14 @@ func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) 
 	if uses("EnvoyProxy", "loadBalancerSourceRanges") {
 		return true
 	}
+	// An IP rule of a SecurityPolicy checks the source address if its Gateway is not in withOneHop.
 	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
 	return hasOtherGateways && uses("SecurityPolicy", "clientCIDRs")
 }
 
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
-	choseAllPrivateNetworks := strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks // see trustedProxies
+	choseAllPrivateNetworks := strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks // trustedProxyCIDRs is the result of trustedProxies
 	for _, f := range detectionsWithoutCIDRs(spec) {
 		trustsOneHop := strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0
 		switch {
@@ -222,7 +228,8 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 		}
 		listsSameNetworks = listsSameNetworks || gatewayCIDRs != nil
 	}
-	// If the Gateway lists no networks, Envoy trusts no proxy. headgate may still do so, for the sake of another Gateway.
+	// No policy of this Gateway differs from headgate's list. But if the Gateway lists no networks at all, Envoy trusts no proxy on it, while
+	// headgate may trust some for the sake of another Gateway.
 	return !listsSameNetworks && c.trustedProxyCIDRs != nil
 }
 

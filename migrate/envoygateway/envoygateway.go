@@ -14,10 +14,13 @@ import (
 	"headgate/migrate/report"
 )
 
-// Product tells the migration framework how to recognize and convert Envoy Gateway. FeatureTable is published in the manual. There,
-// "closes" means that the affected routes fail closed, and "listed" that the report mentions a setting instead of converting it.
+// Product tells the migration framework how to recognize and convert Envoy Gateway.
+//
+// Its FeatureTable is published in the manual. In that table, "closes" means that the affected routes fail closed. "listed" means that the
+// report mentions a setting, but the setting is not converted.
 func Product() framework.Product {
-	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
+	// kind describes one of Envoy Gateway's resource kinds. tuningFields lists, separated by spaces, the fields that cannot restrict access.
+	// If such a field is not converted, its routes are still served.
 	kind := func(name, resource, tuningFields string) framework.Kind {
 		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Harmless: strings.Fields(tuningFields)}
 	}
@@ -105,7 +108,8 @@ type conversion struct {
 	trustedProxyCIDRs []string
 	// appliedPolicies is the set of policies that apply to at least one rule.
 	appliedPolicies map[*framework.Object]bool
-	// installations has an entry for each Gateway, because Envoy Gateway runs separate proxies for each.
+	// installations describes the proxies that serve each Gateway, such as who can reach them. Envoy Gateway runs separate proxies for each
+	// Gateway.
 	installations map[*framework.Gateway]*framework.Installation
 }
 
@@ -118,7 +122,7 @@ func convert(base *framework.Conversion) {
 	for _, o := range c.Objects("EnvoyProxy") {
 		skipDeploymentFields(o.Key("spec"))
 	}
-	clientPolicies := c.attachPolicies("ClientTrafficPolicy")
+	clientPolicies := c.attachPolicies("ClientTrafficPolicy") // this call also converts their Gateway-wide settings
 	// These two kinds are not converted. Attaching them makes their targets fail closed, because their fields stay unread.
 	c.attachPolicies("EnvoyExtensionPolicy")
 	c.attachPolicies("EnvoyPatchPolicy")
@@ -179,8 +183,9 @@ const (
 	onMissingSection
 )
 
-// attachPolicies returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also
-// records that the targets depend on these policies, and converts ClientTrafficPolicies.
+// attachPolicies returns, for each rule, the policies of a kind that cover it. The most specific policy comes first, and among equally
+// specific ones the oldest. It has two side effects: it records that the targets depend on these policies, and it converts each
+// ClientTrafficPolicy.
 func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
 	byRule := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
@@ -189,7 +194,7 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
 		}
 		for _, t := range targets {
-			// A target is a route or a Gateway. Adding the policy to its From makes the target fail closed if the policy does.
+			// A target is a route or a Gateway. Its From lists the inputs that it depends on. If one of them fails closed, so does the target.
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -245,7 +250,8 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 	return r.Rules, onRoute
 }
 
-// rulesCoveredThroughGateway is coveredRules for a target that may be a Gateway of the route. t.Section, if set, names a listener.
+// rulesCoveredThroughGateway returns all rules of a route if the policy's target is one of the route's Gateways, and otherwise none.
+// t.Section, if set, names a listener, to which the route must then be attached.
 func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	for i, g := range r.Gateways {
 		if g != t.Gateway {
@@ -258,7 +264,8 @@ func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r 
 		if routeListener != nil && string(*routeListener) != t.Section {
 			continue
 		}
-		// The converted policy is attached to the rules, so it also applies on the route's other listeners.
+		// The converted policy is attached to the rules, so it also applies on the route's other listeners. Report that, except for a
+		// ClientTrafficPolicy, which does not become a policy of the rules.
 		mayUseOtherListeners := routeListener == nil || len(r.Parents) > 1
 		if policy.Kind != "ClientTrafficPolicy" && mayUseOtherListeners {
 			policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
@@ -275,7 +282,8 @@ type policyStack []framework.Field
 // mergeType merges it with the Gateway's policy.
 func effectivePolicies(all []attachment) (specs policyStack) {
 	for i, a := range all {
-		// A policy merges only with one on a listener or Gateway. Further policies on the rule or route have simply lost to the first.
+		// After the first policy, only a policy on a listener or Gateway can be merged in. Skip further policies on the rule or route, which have
+		// lost to the first one.
 		isOnRuleOrRoute := a.distance < onListener
 		if i > 0 && isOnRuleOrRoute {
 			continue
@@ -288,7 +296,7 @@ func effectivePolicies(all []attachment) (specs policyStack) {
 	return specs
 }
 
-// get returns a field from the most specific policy that sets it. If none does, it returns the missing field of the first policy.
+// get returns a field from the most specific policy that sets it. If no policy sets it, the result is a Field whose Exists is false.
 func (s policyStack) get(path string) framework.Field {
 	for _, spec := range s {
 		if field := spec.Get(path); field.Exists() {
@@ -298,7 +306,8 @@ func (s policyStack) get(path string) framework.Field {
 	return s[0].Get(path)
 }
 
-// checkGrant returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.
+// checkGrant returns the namespace that a reference points to. If the reference needs a ReferenceGrant and has none, checkGrant makes the
+// affected routes fail closed, and ok is false.
 func (c conversion) checkGrant(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()

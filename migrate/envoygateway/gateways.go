@@ -18,7 +18,8 @@ import (
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) convertClientValidation(clientValidation framework.Field, target framework.Target) {
 	validation := &gatewayv1.FrontendTLSValidation{}
-	// Mark only this mode as converted. With any other mode, the framework finds an unconverted field and makes the routes fail closed.
+	// acceptIfValue marks the field as converted only if it has this value. With any other mode, the framework finds an unconverted field and
+	// makes the routes fail closed.
 	acceptIfValue(clientValidation.Key("mode"), "RequireAndVerify")
 	if clientValidation.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
@@ -35,7 +36,8 @@ func (c conversion) convertClientValidation(clientValidation framework.Field, ta
 				ref.FailClosed("copy this %s into the namespace of the Gateway", kind)
 				return
 			}
-			// Generate a Secret with only ca.crt, because a ReferenceGrant would also expose the private key.
+			// The CA is in a Secret of another namespace. A ReferenceGrant for that Secret would also expose its private key. So request a new
+			// Secret in the Gateway's namespace, which copies only the key ca.crt.
 			keys := map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")}
 			name = c.RequestSecret(ref, target.Gateway.Namespace, name, keys)
 		}
@@ -58,7 +60,7 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 		return covered && l.Protocol == gatewayv1.TLSProtocolType
 	})
 	switch {
-	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
+	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil: // there is no CA, or another policy has already set Frontend
 		clientValidation.FailClosed("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case coversTLSListener:
 		clientValidation.FailClosed("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
@@ -83,7 +85,7 @@ func skipDeploymentFields(spec framework.Field) {
 		lua luaValidation dynamicModules geoIP`) {
 		if spec.Key(name).Exists() {
 			spec.Key(name).MarkConverted()
-			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
+			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out") // about the whole object
 		}
 	}
 	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; convertPreserveRouteOrder does the work
@@ -121,7 +123,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		return
 	}
 	for _, spec := range specs {
-		g.From = append(g.From, spec.Object().Field) // findings about the EnvoyProxy now affect this Gateway
+		g.From = append(g.From, spec.Object().Field) // From lists the Gateway's inputs, so that findings about the EnvoyProxy affect it too
 	}
 	if hasPrivateService(specs) { // Do not publish such a Gateway.
 		// The "installation" is the deployment of Envoy that serves this Gateway. Its Exposure says who can reach it.
@@ -132,7 +134,8 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
 				"input, and convert again")
 	}
-	// A merge patch shows whether it sets source ranges. We do not analyse a JSON patch, so assume that it does.
+	// A patch of the Service may restrict the clients. A merge patch is an object, which shows whether it sets source ranges. A JSON patch is
+	// a list of operations, which we do not analyse, so assume that it sets them.
 	patch := specs.get(envoyServicePath + "patch")
 	isJSONPatch := len(patch.Key("value").Items()) > 0
 	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
@@ -141,7 +144,8 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
-	// An annotation may ask the cloud for an internal load balancer. max keeps the stricter exposure if it is Private already.
+	// An annotation may ask the cloud for an internal load balancer. A stricter exposure has a higher value, so max keeps Private if that was
+	// set above.
 	annotations := specs.get(envoyServicePath + "annotations")
 	internalAnnotations := framework.ReportInternal(annotations)
 	if len(internalAnnotations) > 0 {

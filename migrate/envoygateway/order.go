@@ -9,16 +9,17 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// convertPreserveRouteOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In
-// Gateway API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
-// Field.FailClosed reports that and makes the rule fail closed.
+// convertPreserveRouteOrder converts the setting preserveRouteOrder of an EnvoyProxy. With that setting, Envoy sends a request to the first
+// rule that matches. In Gateway API, the most specific match wins instead. That can be a later rule, which may lack the access checks of
+// the first rule. If the conversion cannot reproduce Envoy's order, it calls FailClosed on the input field. That adds a finding to the
+// migration report, and makes the rule fail closed.
 //
 // For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
 // Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
 func (c conversion) convertPreserveRouteOrder() {
 	preservesOrder := func(g *framework.Gateway) bool {
-		specs := c.envoyProxySpecsOf(g) // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
-		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool()
+		specs := c.envoyProxySpecsOf(g)                                 // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
+		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool() // get reads the first spec that has the field
 	}
 	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
 		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, preservesOrder)
@@ -68,7 +69,8 @@ func orderRules(r *framework.Route) {
 	sameRule := func(first, second *framework.Rule) bool { return first == second }
 	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached.
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
-		// StealsFrom is set if the match would still win against an earlier rule. From[0] is the rule's own field in the input.
+		// StealsFrom is set if this match would still take requests from an earlier rule. claim.Target is the rule that the match belongs to, and
+		// its From[0] is the place in the input from which that rule was converted.
 		if claim.StealsFrom != nil {
 			claim.Target.From[0].FailClosed("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
@@ -86,7 +88,7 @@ func orderRules(r *framework.Route) {
 		hasSinglePrefixMatch := len(routeRule.Matches) == 1 && kind == gatewayv1.PathMatchPathPrefix
 		if replacesPrefix(routeRule) && !hasSinglePrefixMatch {
 			routeRule.From[0].FailClosed("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
-			routeRule.Filters = nil // the API server would refuse the route
+			routeRule.Filters = nil // with the prefix replacement left in, the API server would reject the whole route
 		}
 		return false
 	})
@@ -125,12 +127,12 @@ func routesOverlap(a, b *framework.Route) bool {
 	})
 }
 
-// reportOverlap reports two overlapping routes, whose order cannot be seen in the input. r fails closed if it lacks a check of the
-// other route.
+// reportOverlap adds a finding about r, which overlaps the route other. The input does not show which of the two routes Envoy tries first.
+// So r may get requests that Envoy has sent to other, and r fails closed if it lacks an access check that other has.
 func reportOverlap(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
-	// lacksCheck reports whether any rule of r lacks an access check that a rule of the other route has.
+	// lacksCheck reports whether any rule of r lacks an access check that otherRule has.
 	lacksCheck := func(otherRule *framework.Rule) bool {
 		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
 			lacksExternalAuth := otherRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) &&

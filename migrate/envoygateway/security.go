@@ -22,17 +22,18 @@ import (
 // applySecurityPolicies converts the policies that cover a rule; `all` has the nearest first.
 //
 // We cannot always tell which policy wins in Envoy Gateway. Of two policies on one route, the older wins, but manifest files show no age.
-// And a listener's policy beats the Gateway's only for the requests on that listener. To be safe, the checks of all candidates then apply.
+// And a listener's policy beats the Gateway's only for the requests on that listener. In such cases, the converted rule gets the checks of
+// all policies that might win, so that none is lost.
 func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
-	specs := effectivePolicies(all)          // the most specific policy, and any that it merges with
+	specs := effectivePolicies(all)          // the specs of the nearest policy, and of any policies that it merges with
 	for i, a := range slices.Backward(all) { // from the Gateway's policy inwards
 		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
 		if !isEffective && certainlyReplaces(all[0], a, specs) {
 			continue
 		}
-		c.appliedPolicies[a.spec.Object()] = true
-		// Warn if the result is stricter than in Envoy Gateway. There, this policy either loses, or is merged with a nearer policy that
-		// replaces one of its blocks, such as jwt.
+		c.appliedPolicies[a.spec.Object()] = true // a policy that applies to no rule gets a note in the report later
+		// Warn if the converted rule is stricter than the original. That happens if Envoy Gateway ignores this policy, or if it merges this
+		// policy with a nearer one that replaces one of its blocks, such as jwt. The nearest policy (i == 0) is never replaced.
 		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
 		if i > 0 && replacedInEnvoy {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
@@ -49,7 +50,8 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 	}
 }
 
-// certainlyReplaces reports whether the nearest policy replaces another one for every request, as a route's policy replaces its Gateway's.
+// certainlyReplaces reports whether the nearest policy replaces the other one for every request, as a route's policy replaces its
+// Gateway's. effective has the nearest policy and those that it merges with.
 func certainlyReplaces(nearest, other attachment, effective policyStack) bool {
 	isOnRuleOrRoute := nearest.distance < onListener
 	isMerged := len(effective) > 1
@@ -62,8 +64,8 @@ func shareSecurityBlock(a, b framework.Field) bool {
 	return slices.ContainsFunc(blocks, func(block string) bool { return a.Key(block).Exists() && b.Key(block).Exists() })
 }
 
-// addGatewayWideChecks records the SecurityPolicies that target a Gateway or a listener as gateway-wide checks, which routes that are added
-// later need too.
+// addGatewayWideChecks records each SecurityPolicy that targets a Gateway or a listener as a gateway-wide check. Such a check must also
+// protect the routes that users add after the migration.
 func (c conversion) addGatewayWideChecks() {
 	for _, o := range c.Objects("SecurityPolicy") {
 		for _, t := range c.Targets(o) {
@@ -71,7 +73,7 @@ func (c conversion) addGatewayWideChecks() {
 				continue
 			}
 			spec := o.Key("spec")
-			installation := c.installations[t.Gateway]
+			installation := c.installations[t.Gateway] // stands for the Envoy proxies of this Gateway, and collects its checks
 			// Convert the policy for an imaginary route of this Gateway.
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
 			for _, block := range c.accessPolicies(spec, laterRoute) {
@@ -91,18 +93,19 @@ func (c conversion) addGatewayWideChecks() {
 // pass all of them, and methods within one policy are alternatives.
 func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (policies []framework.Map) {
 	if f := spec.Key("basicAuth"); f.Exists() {
+		// headgate reads the users from the key "auth", so generate a Secret that has Envoy's key ".htpasswd" under that name.
 		secret := c.generateSecret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
-		basic := framework.Map{"secret": secret, "forwardPassword": true} // Envoy leaves the header in the request
+		basic := framework.Map{"secret": secret, "forwardPassword": true} // Envoy passes the Authorization header on to the backend
 		policies = append(policies, authenticationPolicy([]framework.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
 	}
 	if f := spec.Key("apiKeyAuth"); f.Exists() {
 		policies = append(policies, authenticationPolicy(c.apiKeys(f), f.Key("forwardClientIDHeader")))
 	}
-	if token := c.tokenPolicy(spec, r); token != nil {
+	if token := c.tokenPolicy(spec, r); token != nil { // converts jwt and oidc
 		policies = append(policies, token)
 	}
 	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil }) // apiKeyAuth may have yielded no method
-	// Authorization goes into the last policy. That is the one with jwt or oidc, if any, whose claims it may need.
+	// Authorization goes into the last policy. If there is a policy for jwt or oidc, it is the last one, so authorization can use its claims.
 	if f := spec.Key("authorization"); f.Exists() {
 		if len(policies) == 0 {
 			policies = []framework.Map{{}}
@@ -112,8 +115,8 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 	return slices.DeleteFunc(policies, func(p framework.Map) bool { return len(p) == 0 })
 }
 
-// generateSecret generates a Secret and returns its name. If a source Secret may not be read, the policy already fails closed, and a
-// placeholder is returned.
+// generateSecret requests a Secret with the given keys, and returns its name, which is based on the policy's name and suffix. If a source
+// Secret may not be read, the policy already fails closed, and the result is only a placeholder name.
 func (c conversion) generateSecret(f framework.Field, suffix string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
 		if values == nil { // secretKey found no ReferenceGrant
@@ -150,7 +153,7 @@ func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map
 	if !apiKeyAuth.Key("sanitize").Bool() {
 		apiKeyAuth.Key("sanitize").Differs("the backend does not get the key")
 	}
-	// The keys of the Secrets are the names of the clients.
+	// In each Secret, a key is the name of a client, and its value is that client's API key.
 	var clients []string
 	for _, ref := range apiKeyAuth.Key("credentialRefs").Items() {
 		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != apiKeyAuth.Object().Namespace {
@@ -305,9 +308,10 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// closeUngrantedReferences prevents a side effect of the migration. Suppose that a SecurityPolicy in the namespace shop may use the server
-// auth/login. In headgate, the route itself refers to that server, so we generate a ReferenceGrant for the routes of shop. Another route
-// there may name auth/login as its backend, which had no grant and did not work. It would now start to work, so it must fail closed.
+// closeUngrantedReferences prevents a side effect of the migration. Suppose that a SecurityPolicy in the namespace shop may use the
+// authentication server auth/login. In headgate, the route itself refers to that server, so we generate a ReferenceGrant for the routes of
+// shop. Now suppose that another route in shop names auth/login as its backend. Without a grant, that reference did not work. The new grant
+// would make it work, so this function makes it fail closed.
 func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != routeNamespace || c.Granted(r.Source, "Service", serverNamespace, string(server)) {

@@ -23,12 +23,13 @@ import (
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
 func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
-		c.appliedPolicies[spec.Object()] = true
+		c.appliedPolicies[spec.Object()] = true // a policy that applies to no rule gets a note in the report later
 		// These space-separated fields only tune Envoy, and are not converted.
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}
-	// specs.get returns a field from the most specific policy that sets it. This timeout goes into headgate.yaml, capped at an hour.
+	// specs.get returns a field from the most specific policy that sets it. The connect timeout becomes the setting upstreams.connectTimeout
+	// of headgate.yaml, capped at an hour.
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
 	annotate := c.serviceAnnotator(r, rule) // headgate reads load balancing and health checks from annotations of the Services.
 	convertLoadBalancer(specs.get("loadBalancer"), r, rule, annotate)
@@ -39,7 +40,8 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	if r.Kind == "HTTPRoute" {
 		convertTimeoutsAndRetry(specs, rule)
 	}
-	// Aborting all requests is a way to block a route, so the route must not be opened. Without a percentage, Envoy aborts them all.
+	// A fault injection that aborts all requests blocks the route, so the converted route must not serve them. If no percentage is given,
+	// Envoy aborts all requests.
 	if f := specs.get("faultInjection.abort"); f.Exists() {
 		if percentage, isSet := f.Key("percentage").Peek().(float64); !isSet || percentage >= 100 {
 			f.FailClosed("it refuses all requests; write respond in an EdgePolicy")
@@ -48,7 +50,8 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	c.addTrafficEdgePolicies(specs, r, rule)
 }
 
-// serviceAnnotator returns the function that annotates the Services of a rule.
+// serviceAnnotator returns a function that sets the annotation headgate.io/NAME on all Services of a rule. Its argument from is the input
+// field that asks for the annotation.
 func (c conversion) serviceAnnotator(r *framework.Route, rule *framework.Rule) annotator {
 	return func(from framework.Field, name, value string) {
 		// rule.From lists the input that the rule was made from. If that includes an object of Envoy Gateway's own kind Backend, the user
@@ -82,18 +85,19 @@ func (c conversion) addTrafficEdgePolicies(specs policyStack, r *framework.Route
 		policySpec["proxy"] = proxy
 	}
 	mostSpecific := specs[0].Object()
-	const perHostScope = "" // the default
+	// These are values of a limit's scope. By default, each edge host counts for itself. With "group", the hosts count together.
+	const perHostScope = ""
 	const groupScope = "group"
 	localLimits := convertRateLimits(specs.get("rateLimit.local"), perHostScope)
 	globalLimits := convertRateLimits(specs.get("rateLimit.global"), groupScope)
 	limits := slices.Concat(localLimits, globalLimits)
 	if len(limits) > 0 {
-		// Each route has separate counters, so it needs its own policy.
+		// Each route has separate counters, so it needs its own policy. PolicyIn takes the namespace, the input field, the name and the spec.
 		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": limits}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.errorPages(f); len(pages) > 0 {
-			// Add a ConfigMap with the pages to the output.
+			// Add a ConfigMap with the pages to the output. c.Add returns the name that the ConfigMap finally gets.
 			configMapName := c.Add(f.Object(), "v1", "ConfigMap", mostSpecific.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages})
 			policySpec["pages"] = framework.Map{"configMap": configMapName}
 		}
@@ -108,8 +112,8 @@ func (c conversion) addTrafficEdgePolicies(specs policyStack, r *framework.Route
 //	http_filters[?(@.name == "envoy.filters.http.compressor.gzip")].typed_config
 var compressorPath = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
 
-// acceptCompressorPatches accepts the patches of an EnvoyPatchPolicy that only tune compression. Any other patch stays unread, and so fails
-// closed.
+// acceptCompressorPatches marks the patches of an EnvoyPatchPolicy as converted if they only tune compression. Any other patch stays
+// unmarked, so the framework makes the affected routes fail closed.
 func acceptCompressorPatches(spec framework.Field) {
 	acceptIfValue(spec.Key("type"), "JSONPatch")
 	spec.Key("priority").MarkConverted()
@@ -118,7 +122,7 @@ func acceptCompressorPatches(spec framework.Field) {
 		path, _ := operation.Key("jsonPath").Peek().(string)
 		filterType, setsType := operation.Get("value.@type").Peek().(string)
 		staysCompressor := !setsType || strings.HasSuffix(filterType, ".Compressor")
-		movesOrCopies := operation.Key("from").Exists()
+		movesOrCopies := operation.Key("from").Exists() // in a JSON patch, only the operations move and copy have "from"
 		if compressorPath.MatchString(path) && !movesOrCopies && staysCompressor {
 			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
 		}
@@ -149,9 +153,9 @@ func proxyBlock(specs policyStack) framework.Map {
 func convertTimeoutsAndRetry(specs policyStack, rule *framework.Rule) {
 	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, framework.Duration(f.Duration()))
+		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, framework.Duration(f.Duration())) // the rule's own timeout takes precedence
 	}
-	acceptIfValue(specs.get("timeout.http.maxStreamDuration"), "0s")
+	acceptIfValue(specs.get("timeout.http.maxStreamDuration"), "0s") // 0s means no limit, which needs no conversion
 	if f := specs.get("retry"); f.Exists() {
 		convertRetry(f, rule)
 	}
@@ -161,7 +165,7 @@ func convertTimeoutsAndRetry(specs policyStack, rule *framework.Rule) {
 func convertRetry(f framework.Field, rule *framework.Rule) {
 	// Read all fields before the early returns, so that they count as converted in every case.
 	codes := retriedStatuses(f.Key("retryOn"))
-	attempts := 2
+	attempts := 2 // Envoy Gateway's default
 	if f.Key("numRetries").Exists() {
 		attempts = f.Key("numRetries").Int()
 	}
@@ -191,7 +195,7 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 // retriedStatuses translates a retryOn section into status codes. Envoy Gateway's default is 503.
 func retriedStatuses(retryOn framework.Field) (codes []int) {
 	var listed []int
-	if !retryOn.Key("httpStatusCodes").Decode(&listed) {
+	if !retryOn.Key("httpStatusCodes").Decode(&listed) { // the field is missing or invalid
 		listed = []int{503}
 	}
 	triggers := retryOn.Key("triggers").Texts()
@@ -211,6 +215,8 @@ func retriedStatuses(retryOn framework.Field) (codes []int) {
 // annotator sets a headgate.io annotation on all Services of a rule.
 type annotator func(from framework.Field, name, value string)
 
+// convertLoadBalancer converts the load-balancing algorithm and slow start into Service annotations. A hash on a cookie becomes the rule's
+// sessionPersistence instead.
 func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.Rule, annotate annotator) {
 	if !f.Exists() {
 		return
@@ -238,6 +244,7 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 		return
 	}
 	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
+	// Make the interval a whole number of seconds, and at least one.
 	interval := cmp.Or(f.Key("interval").Duration(), 3*time.Second)
 	interval = max(time.Second, interval.Truncate(time.Second))
 	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
@@ -293,12 +300,12 @@ func supportsClientSelectors(selectors []framework.Field) bool {
 
 // isPerClientIP reports whether a selector does nothing but give every client IP its own counter.
 func isPerClientIP(selector framework.Field) bool {
-	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" &&
-		strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
+	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && // "Distinct" counts each address separately
+		strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0") // 0.0.0.0/0 or ::/0 covers all clients
 }
 
-// errorPages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json".
-// The first override for a status wins.
+// errorPages converts responseOverride into error pages. It returns the body of each page by its file name, such as "404.html" or
+// "5xx.json". The first override for a status wins.
 func (c conversion) errorPages(f framework.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {

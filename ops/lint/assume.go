@@ -40,9 +40,8 @@ type objectField struct {
 	field  string
 }
 
-// addAssumedObjects adds headgate's IngressClass and GatewayClass to s. For each missing parent of a route or ListenerSet, it also
-// adds a Gateway that admits all namespaces. Without these objects, lint would ignore the Ingresses and routes of a typical Helm
-// chart.
+// addAssumedObjects adds headgate's IngressClass and GatewayClass to s. For each missing parent of a route or ListenerSet, it also adds a
+// Gateway that admits all namespaces. Without these objects, lint would ignore the Ingresses and routes of a typical Helm chart.
 func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, gatewayByParentRef: map[string]snapshot.Key{}, lastPort: firstAssumedPort}
 	a.missingParents = map[objectField]problem.Ref{}
@@ -51,6 +50,7 @@ func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass strin
 	if c.TakeOverIngressNginx {
 		a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
 	}
+	// gatewayClass is for the Gateways in the files, and assumedGatewayClass is for the Gateways that lint adds.
 	for _, name := range []string{gatewayClass, assumedGatewayClass} {
 		a.addIfMissing(gatewayapi.KindGatewayClass, &snapshot.GatewayClass{
 			Meta: clusterWide(name), Spec: gatewayv1.GatewayClassSpec{ControllerName: gatewayv1.GatewayController(controller)},
@@ -83,11 +83,12 @@ func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Key: snapshot
 func (a *assumptions) addIfMissing(kindName string, o snapshot.Object) {
 	kind, _ := snapshot.KindNamed(kindName)
 	if key := o.Metadata().Key; kind.Find(a.Snapshot, key) == nil {
-		kind.Patch(a.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
+		kind.Patch(a.Snapshot, map[snapshot.Key]snapshot.Object{key: o}) // adds o to the snapshot
 	}
 }
 
-// attachRoute points each reference to a missing parent at a listener of an assumed Gateway.
+// attachRoute rewrites, in place, each of a route's refs whose parent is missing, so that it names an assumed Gateway. protocol is the
+// listener protocol that this kind of route needs.
 func (a *assumptions) attachRoute(
 	routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType,
 ) {
@@ -169,14 +170,16 @@ func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 // them into warnings. The result also contains the warnings about assumed parents.
 func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Problem {
 	for _, p := range problems {
-		// The packages installed on this machine do not matter, and Report.Notes already lists the objects of other classes.
+		// Drop two kinds of problems. A missing system package says nothing about the edge hosts, because lint may run on another machine. And an
+		// object of another class is already listed in the report's notes.
 		if p.Reason == problem.PackageMissing || p.Reason == problem.ClassNotFound {
 			continue
 		}
 		if a.mayBeFineInCluster(&p) {
 			p.Warning = true
 		}
-		// If the problem is about a redirected reference, name the parent that the manifest really asks for.
+		// p.Missing names the referenced object that was not found. If lint has redirected the reference to an assumed Gateway, name the parent
+		// that the manifest really asks for.
 		p.Missing = cmp.Or(p.Missing, a.missingParents[objectField{p.Object, p.Field}])
 		a.problems = append(a.problems, p)
 	}

@@ -93,17 +93,18 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	objects := parseFiles(files, options.Namespace, now)
 	// Load the installed plugins, but ignore errors in the plugin folder.
 	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
-	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. The last argument would verify them with nginx.
+	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. The last argument is an optional function that would verify
+	// the settings with nginx.
 	var noLastGoodValues configmap.Kept
 	effective := configmap.Apply(options.Config, objects, noLastGoodValues, nil)
 	cfg := effective.Config
-	cfg.WatchIngressWithoutClass = true // the default class of the cluster is not known
+	cfg.WatchIngressWithoutClass = true // headgate may be the cluster's default class, so check the Ingresses without a class too
 	// Find the values that the API server would refuse. This must run before addAssumedObjects rewrites references to missing parents.
 	invalidValues := checkSchemas(objects)
 	// Add placeholders for the objects that a chart expects in the cluster: the IngressClass, the GatewayClass and parent Gateways.
 	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
 	settings := admission.Config{Options: routing.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
-	// verdict has the problems, and built has the routes that the daemon would serve.
+	// Review the objects as the admission webhook would. verdict has the problems, and built has the routes that the daemon would serve.
 	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
 	// Only nginx can validate some values, such as regular expressions. If there are any, start nginx and review everything again.
 	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {
@@ -123,6 +124,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	problems = addSchemaProblems(problems, invalidValues, built)
 	report.addFindings(files, problems)
 	if options.Checks {
+		// List only the routes of the object kinds that lint checks.
 		report.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool {
 			return slices.Contains(admission.Kinds(), route.Source.Kind)
 		})
@@ -138,8 +140,8 @@ func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapsho
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, f := range files {
 		parsed := manifests.ParseIn(namespace, f.Name, f.Content)
-		// The parser reports objects of unrelated kinds, such as Deployments, in one fault without a line number. Drop that fault, because
-		// every chart has such objects.
+		// The parser summarizes all objects of unrelated kinds, such as Deployments, in one fault. Drop that fault, because every chart has such
+		// objects. It is recognized by its Origin, which is only the file name, and not "file:line".
 		hasNoLineNumber := func(fault snapshot.Fault) bool { return fault.Origin == f.Name }
 		s.Faults = append(s.Faults, slices.DeleteFunc(parsed.Faults, hasNoLineNumber)...)
 		for _, o := range parsed.Objects {
@@ -176,6 +178,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 			if m.Origin == "" { // a placeholder that lint added itself
 				continue
 			}
+			// ServedObjects has the sorted keys of the objects that belong to headgate's classes.
 			_, ours := slices.BinarySearchFunc(built.ServedObjects[name], m.Key, snapshot.Key.Compare)
 			if ours || name == snapshot.KindEdgePolicy { // An EdgePolicy has no class, and is always meant for headgate.
 				r.Objects++
@@ -189,7 +192,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 
 // addFindings converts problems to findings, sorted by file and line. An object's Origin has the form "file:line".
 func (r *Report) addFindings(files []File, problems []problem.Problem) {
-	fileIndex := map[string]int{}
+	fileIndex := map[string]int{}                    // the position in files, by name
 	fieldLinesByFile := map[string]manifests.Lines{} // finds the line of a field; filled on first use
 	// Iterate backwards, so that the first of two files with the same name wins.
 	for i, f := range slices.Backward(files) {

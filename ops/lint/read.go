@@ -20,7 +20,7 @@ func ReadFiles(stdin io.Reader, args []string) ([]File, error) {
 	var files []File
 	seen := map[string]bool{}
 	for _, arg := range args {
-		names, _, err := manifestfiles.List(arg)
+		names, _, err := manifestfiles.List(arg) // the files below a folder, or else just arg itself
 		if err != nil {
 			return nil, err
 		}

@@ -40,7 +40,7 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 				continue
 			}
 			c := schemaCheck{rules: rules, object: problem.ObjectOf(kindName, o.Metadata())}
-			// At the top level, the kind takes the place of the parent field, so the rule for the whole spec has a key like "Ingress.spec".
+			// The top level has no parent field, so the kind takes its place. The rule for the whole spec thus has a key such as "Ingress.spec".
 			c.walk("spec", kindName, "spec", parsed.Spec)
 			problems = append(problems, c.problems...)
 		}
@@ -48,7 +48,8 @@ func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
 	return problems
 }
 
-// walk checks a value and all that it contains. For the field spec.rules[0].name, parent is "rules[]" and name is "name".
+// walk checks a value and all that it contains. field is the value's full path, for messages. parent and name are the last two elements of
+// that path, which select the rule. For the field spec.rules[0].name, parent is "rules[]" and name is "name".
 func (c *schemaCheck) walk(field, parent, name string, value any) {
 	if rule := c.rules[parent+"."+name]; rule != nil && value != nil {
 		if advice := rule(value); advice != "" {
@@ -70,7 +71,7 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 // addSchemaProblems appends the schema violations to problems. It skips objects that headgate does not serve, and fields
 // for which problems already has an error.
 func addSchemaProblems(problems, violations []problem.Problem, built *compose.Result) []problem.Problem {
-	existing := problems
+	existing := problems // does not grow, so that the violations are not compared with each other
 	for _, p := range violations {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		// built.ServedObjects has the sorted keys of the served objects, by kind.

@@ -212,7 +212,7 @@ func checkRouteRules(value any) string {
 
 var (
 	unnormalizedPath = regexp.MustCompile(`//|/\.\.?(/|$)|%2[fF]`) // "//", a segment "." or "..", or an encoded slash
-	// uriPath has the characters of RFC 3986 section 3.3.
+	// uriPath matches a path that has only the characters of RFC 3986 section 3.3.
 	uriPath = regexp.MustCompile(`^(%[[:xdigit:]]{2}|[\w/.~:@!$&'()*+,;=-])*$`)
 )
 

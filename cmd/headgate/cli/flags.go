@@ -64,7 +64,7 @@ func AddConfigFlags(cmd *cobra.Command, names ...string) {
 	}
 }
 
-// AcceptDeprecatedFlagNames accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
+// AcceptDeprecatedFlagNames makes --peer a hidden alias of --member, and --cluster one of --group. Release 0.2 used those names.
 func AcceptDeprecatedFlagNames(cmd *cobra.Command) {
 	currentNames := map[string]string{"peer": "member", "cluster": "group"}
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
@@ -108,7 +108,7 @@ func FlagOverrides(cmd *cobra.Command) ([]config.Override, error) {
 			continue
 		}
 		var value any = flags.Lookup(f.name).Value.String()
-		if f.name == "manifests" {
+		if f.name == "manifests" { // the only one of these flags whose value is a list
 			if value, err = flags.GetStringArray(f.name); err != nil {
 				return nil, fmt.Errorf("read --manifests: %w", err)
 			}

@@ -42,8 +42,8 @@ func AddOutputFlag(cmd *cobra.Command, format *OutputFormat) {
 	cmd.Flags().VarP(formatFlag{format, *format}, "output", "o", "`format` of the output: "+string(*format)+" or json")
 }
 
-// PrintAs prints a command's result. It calls writeText for the text format, and otherwise encodes result as JSON. A returned error
-// carries an exit code.
+// PrintAs prints a command's result. It calls writeText for the text format, and otherwise encodes result as JSON: indented for JSONOutput,
+// and on one line for JSONLine. A returned error carries an exit code.
 func PrintAs(w io.Writer, format OutputFormat, result any, writeText func(io.Writer) error) error {
 	var err error
 	if format == TextOutput {

@@ -89,8 +89,8 @@ func commandGroups() []commandGroup {
 	}
 }
 
-// NewRoot returns the command `headgate` with the given subcommands. For each public command that is not among them, it adds a stub
-// that tells the user to run the command on an edge host.
+// NewRoot returns the command `headgate` with the given subcommands. A build for another operating system than Linux lacks some commands of
+// commandGroups. For each missing command, NewRoot adds a stub that tells the user to run it on an edge host.
 func NewRoot(commands []*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "headgate",
@@ -114,7 +114,7 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		return UsageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
 	root.SetHelpFunc(printHelp)
-	root.Flags().Bool("version", false, "print the version") // without this line, cobra would also take -v
+	root.Flags().Bool("version", false, "print the version") // cobra's own --version flag would come with the shorthand -v
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(commands...)
 	byName := map[string]*cobra.Command{}

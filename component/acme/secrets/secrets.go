@@ -36,7 +36,7 @@ const (
 // Client returns the current Kubernetes client, or nil until the daemon has connected.
 type Client func() kubernetes.Interface
 
-// Cluster syncs a replica.Store with the Secrets. It is safe for concurrent use.
+// Cluster keeps the Secrets in sync with a replica.Store, which is this host's own copy of the records. It is safe for concurrent use.
 type Cluster struct {
 	namespace string
 	client    Client
@@ -68,7 +68,8 @@ func (c *Cluster) api() (typed.SecretInterface, error) {
 	return client.CoreV1().Secrets(c.namespace), nil
 }
 
-// wrapError explains a failed request. verb is "read", "written" or "deleted". A 404 is treated like a 403, as an incomplete setup.
+// wrapError explains a failed request. verb is "read", "written" or "deleted". Both 403 and 404 (the namespace is missing) mean that the
+// setup is incomplete, so they get the same advice.
 func (c *Cluster) wrapError(verb string, err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration",
@@ -111,7 +112,7 @@ func (c *Cluster) followClient(ctx context.Context, store *replica.Store, change
 		select {
 		case err := <-ended:
 			return err
-		case <-tick.After(retryPause):
+		case <-tick.After(retryPause): // like time.After, but aligned to multiples of the period
 		}
 	}
 	cancel()
@@ -172,8 +173,8 @@ func (c *Cluster) forgetSecret(name string) {
 	delete(c.digests, name)
 }
 
-// mergeSecret merges the record in a Secret into the store. It also remembers a Secret that cannot be parsed, so that Write can
-// overwrite it.
+// mergeSecret merges the record in a Secret into the store, and remembers the Secret's metadata and digest. If the Secret has no valid
+// record, its digest is "". That differs from the digest of every record, so Write can overwrite such a Secret.
 func (c *Cluster) mergeSecret(secret *corev1.Secret, store *replica.Store) {
 	digest := ""
 	if r, err := replica.Parse(secret.Data[dataKey]); err == nil && replica.FileName(r.Name) == secret.Name {
@@ -265,6 +266,7 @@ func (c *Cluster) Reconcile(ctx context.Context, store *replica.Store) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for name, secret := range orphaned {
+		// The precondition makes the deletion fail with a conflict if another host has changed the Secret in the meantime. That is no error.
 		err := api.Delete(ctx, name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &secret.ResourceVersion}})
 		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 			return c.wrapError("deleted", err)

@@ -68,9 +68,9 @@ func readBlock(b *filter.Block, spec *Spec) {
 	})
 }
 
-// readMilliseconds parses a duration between one second and maxDuration.
+// readMilliseconds parses a duration from one second to maxDuration, and returns it in milliseconds. It reports an invalid value to b.
 func readMilliseconds(b *filter.Block, field, text string, maxDuration time.Duration) int64 {
-	if text == "" {
+	if text == "" { // b.Duration would accept "" and return 0
 		b.Refuse(field, "it is empty; write a time such as 10s, or remove the field")
 	}
 	return b.Duration(field, text, time.Second, maxDuration).Milliseconds()
@@ -78,7 +78,8 @@ func readMilliseconds(b *filter.Block, field, text string, maxDuration time.Dura
 
 func (Filter) Kind() string { return "breaker" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that a route may be served without this filter. That matters if the filter needs a reload of nginx which has not
+// happened yet.
 func (Filter) Optional() bool { return true }
 
 // Describe lists the settings for display to users. Add takes a name, a value and the default value.

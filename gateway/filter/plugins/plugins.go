@@ -21,7 +21,8 @@ const (
 	maxConfigBytes = 64 << 10
 )
 
-// Some values are not part of a route, but are pushed to the proxy once, under a name to which routes refer. These are their prefixes.
+// Large values are not part of a route. Each is pushed to the proxy once, under a name by which routes refer to it. These are the prefixes
+// of such names.
 const (
 	codePrefix     = "plugin-code-" // the plugin's source
 	settingsPrefix = "plugin-use-"  // the settings that one policy gives to the plugin
@@ -35,15 +36,16 @@ func Kind() filter.Kind {
 		Access:    filter.Restricts,
 		Module:    "plugins.handler", // the Lua module that runs the filter
 		Policy:    filter.ReadsBlock("plugins", readBlock),
-		// The name of a pushed value ends in a hash of its content. A short password in the settings could be guessed from that hash,
-		// so only the names with ShowName are displayed.
+		// Shared lists the kinds of values that are pushed under a name. The name ends in a hash of the content, from which a short password in
+		// the settings could be guessed. So headgate displays only the names that have ShowName.
 		Shared: []filter.Shared{
 			{Prefix: codePrefix, Prototype: Code{}, ShowName: true},
-			{Prefix: settingsPrefix, Prototype: Use{}},
+			{Prefix: settingsPrefix, Prototype: Use{}}, // a Use holds one policy's settings for the plugin
 			{Prefix: taskPrefix, Prototype: Task{}},
 			{Prefix: taskListName, Prototype: TaskList{}, ShowName: true},
 		},
-		// A plugin's configuration may name any entry of a Secret, so the daemon must keep all entries that are small enough.
+		// The daemon discards the entries of Secrets for which ReadsKey is false. A plugin's configuration may name any entry, so keep all
+		// entries that are small enough.
 		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
 	}
 }
@@ -103,20 +105,21 @@ type Entry struct {
 	CodeName     string `json:"code" show:"plain"`
 	SettingsName string `json:"use"`
 
-	// Spec and its field path are only needed by Resolve.
+	// Spec is the entry as the user has written it, and Field is its path, such as "spec.plugins[0]". Only Resolve needs them.
 	Spec  *Spec  `json:"-"`
 	Field string `json:"-"`
 }
 
 func (Filter) Kind() string { return "plugins" }
 
-// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+// MergeAfter combines the plugins of several policies on one route. before has the filters of the more general policies, whose plugins run
+// first. It implements filter.Merger.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
-// Resolve finds the plugins, and checks their configurations.
+// Resolve looks up the installed plugins, and validates their configurations. An error makes the route fail closed.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	list := slices.Clone(f.List)
 	var firstErr error
@@ -131,7 +134,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 // resolve looks up the entry's plugin, validates its configuration, and pushes both to the proxy.
 func (e *Entry) resolve(env *filter.Env) error {
-	block := filter.NewBlock(env.Claim.Meta, e.Field) // collects the problems of this entry's fields
+	block := filter.NewBlock(env.Claim.Meta, e.Field) // collects the problems of this entry's fields; env.Claim is the policy
 	plugin := env.Plugin(e.Name)
 	if plugin == nil {
 		return env.Refuse(block.Setting(".name"), problem.PluginNotFound,
@@ -170,7 +173,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 }
 
 // Describe lists the settings for display. Add takes a name, a value and a default. AddComputed adds a value that headgate has computed,
-// and Secret adds a value that is only compared, and never shown.
+// and AddSecret adds a value that is only compared, and never shown.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
 		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
@@ -184,10 +187,11 @@ func (f Filter) Describe() (s filter.Settings) {
 
 // Code is a plugin as the proxy loads it. The source is never displayed, because it may contain a credential.
 type Code struct {
-	Name       string        `json:"name" show:"plain"`
-	Source     filter.Secret `json:"source" show:"hash"`
-	Hooks      []string      `json:"hooks" show:"plain"`
-	IsLoopFree bool          `json:"finite,omitzero"` // the code is known to terminate, so it may be JIT-compiled
+	Name   string        `json:"name" show:"plain"`
+	Source filter.Secret `json:"source" show:"hash"`
+	Hooks  []string      `json:"hooks" show:"plain"`
+	// IsLoopFree means that the code is known to terminate. It then needs no CPU limit, and may be JIT-compiled.
+	IsLoopFree bool `json:"finite,omitzero"`
 }
 
 func (c Code) Describe() filter.Settings {

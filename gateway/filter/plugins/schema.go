@@ -50,6 +50,7 @@ func CheckField(field *snapshot.PluginField) error {
 	if _, err := regexp.Compile(field.Pattern); err != nil {
 		return fmt.Errorf("pattern: %w", err)
 	}
+	// Check the nested declarations: the fields of an object, or the items of a list or map.
 	inner := maps.Clone(field.Fields)
 	if field.Items != nil {
 		inner = map[string]*snapshot.PluginField{"items": field.Items}
@@ -73,9 +74,9 @@ func CheckField(field *snapshot.PluginField) error {
 	return nil
 }
 
-// validator validates configuration values against a schema. Its only state is a lookup function, so the methods are declared directly
-// on the function type. They call it for each value whose kind is "url" or "secret". It returns the string that the plugin receives in
-// place of text, for example a Secret's content in place of "NAME/KEY".
+// validator validates configuration values against a schema. All that it needs for this is a lookup function, so the type is that function,
+// and its methods call their own receiver, lookUp. They do so for each value of the kind "url" or "secret". The function returns the string
+// that the plugin receives in place of text, for example a Secret's content in place of "NAME/KEY".
 type validator func(b *filter.Block, kind, text string) string
 
 // validate validates a decoded JSON value, and returns a copy with the defaults filled in.
@@ -90,7 +91,7 @@ func (lookUp validator) validate(b *filter.Block, field *snapshot.PluginField, v
 	case "url", "secret":
 		return lookUp(b, field.Type, value.(string))
 	case "list":
-		items, _ := value.([]any)
+		items, _ := value.([]any) // nil if Lua has encoded an empty list as {}, which hasType accepts
 		list := make([]any, len(items))
 		for i, item := range items {
 			list[i] = lookUp.validate(b.At("[%d]", i), field.Items, item)
@@ -108,6 +109,7 @@ func (lookUp validator) validate(b *filter.Block, field *snapshot.PluginField, v
 	return value
 }
 
+// validateObject validates the fields of an object. It returns them with the defaults filled in.
 func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snapshot.PluginField, input map[string]any) map[string]any {
 	names := slices.Sorted(maps.Keys(fields))
 	object := map[string]any{}
@@ -132,6 +134,7 @@ func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snaps
 	return object
 }
 
+// hasType reports whether a decoded JSON value fits a type of the schema.
 func hasType(kind string, value any) bool {
 	switch v := value.(type) {
 	case string:
@@ -167,8 +170,8 @@ func isNetwork(text string) bool {
 
 // checkConstraints applies a field's pattern, min, max and enum. min and max limit a number's value, and any other value's length.
 func checkConstraints(b *filter.Block, field *snapshot.PluginField, value any) {
-	size := 0.0
-	subject := "its length is"
+	size := 0.0                // the quantity that min and max limit
+	subject := "its length is" // how an error message introduces that quantity
 	switch v := value.(type) {
 	case float64:
 		size = v

@@ -43,8 +43,8 @@ func (l TaskList) Describe() filter.Settings {
 		AddSecret("their versions", filter.HashPrefix+filter.Hash(filter.Encode(l)))
 }
 
-// WithTaskList takes the values that are pushed once for all routes, sorted by name. If any of them is a Task,
-// it returns a copy with the TaskList inserted in order.
+// WithTaskList adds the TaskList to the shared values, which are the values that are pushed to the proxy once for all routes. The input
+// must be sorted by name, and so is the result. If no shared value is a Task, the input is returned unchanged.
 func WithTaskList(sorted []*model.Shared) []*model.Shared {
 	var list TaskList
 	for _, task := range model.SharedWithPrefix(taskPrefix, sorted) {

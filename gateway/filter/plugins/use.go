@@ -54,36 +54,38 @@ func (u Use) Describe() filter.Settings {
 		if e.To.TLS != "" {
 			scheme = "https://"
 		}
-		reachedBy := fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS)
-		s = s.Add(name, scheme+e.Host, "") // "" is the setting's default
-		s = s.AddComputed(name+" is reached by", strings.TrimSpace(reachedBy))
+		reachedBy := fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS) // the IDs of the upstream, its profile and its TLS settings
+		s = s.Add(name, scheme+e.Host, "")                                       // "" is the setting's default
+		s = s.AddComputed(name+" is reached by", strings.TrimSpace(reachedBy))   // a value that headgate derives, and no user sets
 	}
 	return s
 }
 
 // useBuilder holds the state while a Use is being built.
 type useBuilder struct {
-	env *filter.Env
-	ca  []byte // the CA bundle with which https URLs are verified
+	env *filter.Env // looks up Secrets and upstreams, and records problems
+	ca  []byte      // the CA bundle with which https URLs are verified
 	use Use
 	// err is the first error that env has reported.
 	err error
 }
 
-// buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
-// and returns an error if a referenced object is unusable. schema may be nil.
+// buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. b is the plugin's entry in the policy, and invalid
+// values are reported to it. The error is set if a referenced object is unusable. schema declares the fields of the configuration, and may
+// be nil.
 func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	builder := useBuilder{env: env}
+	// b.Ref names an object in the policy's namespace. b.Setting names the field to blame if that object is unusable.
 	builder.ca, builder.err = call.ReadCABundle(env, b.Ref(spec.CA), b.Setting(".ca"))
 	if builder.err != nil {
 		return Use{}, builder.err
 	}
 	config := spec.Config
 	if schema != nil {
-		// The validator calls c.lookUp for each value that names a Secret or a URL.
+		// The validator calls builder.lookUp for each value that names a Secret or a URL.
 		config = validator(builder.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
-	text, _ := json.Marshal(config) // it was read from JSON
+	text, _ := json.Marshal(config) // cannot fail, because config was decoded from JSON
 	if len(config) == 0 {
 		text = []byte("{}")
 	}
@@ -100,6 +102,7 @@ func (u *useBuilder) lookUp(b *filter.Block, kind, text string) string {
 	if kind == "secret" {
 		return u.readSecret(b, text)
 	}
+	// The value is a URL. The plugin receives it unchanged, and it becomes an Endpoint unless the same URL has occurred before.
 	if !slices.ContainsFunc(u.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
 		u.addEndpoint(b, text)
 	}
@@ -112,7 +115,7 @@ func (u *useBuilder) readSecret(b *filter.Block, text string) string {
 		b.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
 		return ""
 	}
-	secret, err := u.env.Secret(b.Ref(name), b.Setting(""), "the key "+key)
+	secret, err := u.env.Secret(b.Ref(name), b.Setting(""), "the key "+key) // the last argument is for error messages
 	if err != nil {
 		u.err = cmp.Or(u.err, err)
 		return ""
@@ -137,6 +140,7 @@ func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
 		b.Refuse("", "%v", err)
 		return
 	}
+	// Despite its name, IdentityProviderUpstream suits any URL. It returns the upstream that an ordinary client would reach.
 	id, problems := u.env.IdentityProviderUpstream(server, b.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.

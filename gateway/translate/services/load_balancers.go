@@ -20,7 +20,7 @@ import (
 // Kind is the Kubernetes kind that LoadBalancers reads.
 const Kind = "Service"
 
-// LoadBalancers is the claim.Source of Services of type LoadBalancer.
+// LoadBalancers reads Services of type LoadBalancer. It implements claim.Source, the interface for one kind of object that yields claims.
 type LoadBalancers struct {
 	// Class is the spec.loadBalancerClass that is served. WithoutClass also serves Services that have none.
 	Class        string `json:"Class"`
@@ -33,15 +33,17 @@ func (LoadBalancers) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (l LoadBalancers) NewReader() claim.Reader { return &serviceReader{LoadBalancers: l} }
 
-// serviceReader implements claim.Reader. An invalid field does not invalidate the whole Service, so an earlier version is never served
-// in its place. Keep and Restore, which would carry such versions across a restart, therefore do nothing.
+// serviceReader implements claim.Reader, which follows the objects from one snapshot of the cluster to the next. Other readers serve the
+// last good version of an invalid object, and their methods Keep and Restore carry that version across a restart. Here, an invalid field
+// never invalidates the whole Service, so Keep and Restore do nothing.
 type serviceReader struct {
 	LoadBalancers
 	last []*snapshot.Service // the Services of the previous Read
 }
 
-// Read calls onChange for each LoadBalancer Service that has changed, with a nil claim if it was deleted or has changed its type.
-// It returns false, because the ownership of an unchanged Service never changes.
+// Read calls onChange for each LoadBalancer Service that has changed. The claim is nil if the Service was deleted or is no LoadBalancer any
+// more. The result tells the caller whether it must call Owns again for unchanged objects. It is always false, because Owns depends only on
+// the Service itself.
 func (r *serviceReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key },
 		func(key snapshot.Key, old, next *snapshot.Service) {
@@ -82,13 +84,13 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{plural: "Services", portsField: "spec.ports", class: lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// A status only shows that some headgate has written it. If the Service has no class, two installations may both feel responsible,
-	// so treat the status like that of any other controller.
+	// WrittenByHeadgate only shows that some installation of headgate has written the status. If the Service has no class, two installations
+	// may both serve it, so the status may be the other one's. Then treat it like the status of any other controller.
 	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
-	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
+	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted) // Wanted has the requested IPs
 	readSourceRanges(c, lb)
-	// While a manifest is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
+	// While a manifest file is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
 	// meant to remove a client, so allow only the clients that both versions allow.
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
 		draftClaim := &claim.Claim{Kind: Kind, Meta: &s.Meta}
@@ -103,6 +105,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, message).WithEffect(problem.LeftOut))
 			continue
 		}
+		// OnAllocated makes the stream listen on the addresses that the Service gets from an address pool.
 		c.Streams = append(c.Streams, claim.Stream{
 			Field: field, On: claim.OnAllocated, Port: port.Number, Transport: transport,
 			Backend: claim.Backend{Service: s.Name, PortNumber: port.Number},
@@ -146,8 +149,9 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	fail := func(field string, err error) {
 		request.HasInvalidRequest = true // The allocator then leaves the Service's current addresses alone, and assigns no new ones.
 		p := c.Problem(field, problem.AllocationFailed, err.Error())
-		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are"))
+		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are")) // appends "; until then ..."
 	}
+	// Parse the annotations that ask for addresses or a pool. request.Field remembers the annotation, for later messages.
 	var values annotations.Values
 	for _, a := range annotations.AddressAnnotations() {
 		if name, value := findAddressAnnotation(s, a.Name); value != "" {
@@ -157,11 +161,12 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 			}
 		}
 	}
-	// Store the addresses or the pool that the annotations ask for. The struct is embedded, so this also sets request.Wanted.
+	// AddressWish holds the requested addresses or pool. It is embedded in request, so this also sets request.Wanted, the addresses.
 	request.AddressWish = values.Addresses
 	if s.LoadBalancer.IP == "" {
 		return
 	}
+	// spec.loadBalancerIP applies if no annotation asks for addresses. Otherwise it must agree with the annotation.
 	const field = "spec.loadBalancerIP"
 	wanted, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP)
 	switch {

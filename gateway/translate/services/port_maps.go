@@ -16,13 +16,14 @@ import (
 )
 
 // PortMaps names the ConfigMaps tcp-services and udp-services of ingress-nginx, which map ports to Services, as in "5432": "shop/db:5432".
-// A key with an empty name is not configured. PortMaps implements claim.Source: it translates each ConfigMap into a claim,
-// which lists the ports ("streams") to forward.
+// If the Name in TCP or UDP is empty, that ConfigMap is not configured.
+//
+// PortMaps implements claim.Source: it translates each ConfigMap into a claim, which lists the ports ("streams") to forward.
 type PortMaps struct {
 	TCP snapshot.Key `json:"TCP"`
 	UDP snapshot.Key `json:"UDP"`
-	// Classes has the ConfigMaps whose ports are served only on the addresses of one Ingress class.
-	// A ConfigMap belongs to only one pair of TCP and UDP, but may be named for both protocols of that pair.
+	// Classes has further pairs of ConfigMaps, whose ports are served only on the addresses of one Ingress class. No ConfigMap occurs in two
+	// pairs, but a pair may name the same ConfigMap for TCP and UDP.
 	Classes []ClassPortMaps `json:"Classes,omitempty"`
 }
 
@@ -61,6 +62,7 @@ func (p PortMaps) NewReader() claim.Reader {
 	return &portReader{PortMaps: p, last: map[snapshot.Key]*snapshot.ConfigMap{}, lastGood: map[snapshot.Key]*snapshot.ConfigMap{}}
 }
 
+// portReader implements claim.Reader. It follows the ConfigMaps from one snapshot of the cluster to the next.
 type portReader struct {
 	PortMaps
 	last map[snapshot.Key]*snapshot.ConfigMap // each ConfigMap as of the previous Read; nil if it was missing
@@ -68,8 +70,8 @@ type portReader struct {
 	lastGood map[snapshot.Key]*snapshot.ConfigMap
 }
 
-// Read calls onChange for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning.
-// It returns false, because the ownership of these ConfigMaps never changes.
+// Read calls onChange for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning. The result
+// tells the caller whether it must call Owns again for unchanged objects. It is always false, because Owns is always true.
 func (r *portReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
@@ -82,6 +84,7 @@ func (r *portReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.
 			onChange(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
 			continue
 		}
+		// The ConfigMap does not exist, so its ports close.
 		delete(r.lastGood, key)
 		c := r.emptyClaim(&snapshot.Meta{Key: key})
 		c.Problems = append(c.Problems,
@@ -122,15 +125,15 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	if previous := r.lastGood[in.Key]; previous != nil {
 		lastGoodData = previous.Data
 	}
-	// If the ConfigMap as a whole could not be loaded, keep all previous entries. Unreadable holds the reason.
-	// A problem with the field "" concerns the whole object, and UntilThen tells the user what applies until it is fixed.
+	// If the ConfigMap as a whole could not be loaded, keep all previous entries. In the problem, the field "" means the whole object, and
+	// UntilThen tells the user what applies until it is fixed.
 	if in.TooLarge || in.Unreadable != "" {
 		data = lastGoodData
 		reason := cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")
 		p := c.Problem("", problem.InvalidConfigMap, reason).UntilThen(problem.LastGood, "its ports stay as they were")
 		c.Problems = append(c.Problems, p)
 	}
-	good := map[string]string{}
+	good := map[string]string{} // the entries that are served, which become the next lastGood
 	for _, port := range slices.Sorted(maps.Keys(data)) {
 		stream, err := parseEntry(port, data[port])
 		if err == nil {
@@ -157,7 +160,7 @@ func (r *portReader) addStream(c *claim.Claim, stream claim.Stream) {
 	pair := r.pairOf(c.Meta.Key)
 	stream.Class = pair.Class
 	isTCP, isUDP := c.Meta.Key == pair.TCP, c.Meta.Key == pair.UDP
-	usesProxyProtocol := stream.Options != (claim.StreamOptions{})
+	usesProxyProtocol := stream.Options != (claim.StreamOptions{}) // parseEntry sets no other options
 	if usesProxyProtocol && !isTCP {
 		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY has no effect for UDP; remove it"))
 	}

@@ -33,7 +33,8 @@ end
 --- Take or renew the lock for a part of a push.
 -- @tparam table push has the fields pusher (the sender's ID), revision, and part (counted from 1)
 -- @treturn boolean|nil true on success. After a failure, it is nil, and the next two results are set.
--- @treturn string|nil "busy" if another sender holds the lock, "base" if the previous part is missing, or "memory" if the dict is full
+-- @treturn string|nil the error: "busy" if another sender holds the lock, "memory" if the dict is full, or "base" if the part does not
+-- follow the last received part
 -- @treturn string|nil the ID of the sender that holds the lock
 function _M:take(push)
     if push.part == 1 then

@@ -12,14 +12,15 @@ local SOURCE_PORT_ERROR_SECONDS = 60
 -- Open file descriptors are counted only on every fifth call of tick().
 local TICKS_PER_COUNT = 5
 local NEVER_EXPIRES = 0
--- The shared dicts to report, which reject new entries when they are full. The list omits the caches, because being full is normal for
--- them. It also omits the dict with the routes, because the daemon enlarges that dict automatically.
+-- These shared dicts are reported, because they reject new entries when they are full. The list omits the caches, for which being full is
+-- normal. It also omits the dict with the routes, because the daemon enlarges that dict automatically.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
 -- Keys in the shared dict `meta`.
 local DESCRIPTORS_KEY_PREFIX = "open files/" -- followed by a worker's ID
 local DROPPED_LINES_KEY = "dropped log lines"
 
--- Convert a worker's connection counts to an entry of the report, in which `users` is a map instead of a list.
+-- Convert a worker's connection counts to an entry of the report. The input lists its users as { name = ..., used = ... }, whereas the
+-- report has a map from each name to its count.
 local function connection_usage(worker_usage)
     if not worker_usage then
         return nil
@@ -84,13 +85,13 @@ function _M.new(deps)
     function self.count_dropped_lines(log_name, lines)
         local add_to_metric = filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log_name)
         add_to_metric(lines)
-        meta:safe_add(DROPPED_LINES_KEY, 0)
+        meta:safe_add(DROPPED_LINES_KEY, 0) -- creates the counter if it is missing
         meta:incr(DROPPED_LINES_KEY, lines)
     end
 
-    --- Return the `users` of a worker's file descriptors, or nil. Descriptors are not tracked by user, but each connection holds one,
-    -- so the users of the connections stand in for them. With 900 descriptors and 500 counted connections, 400 descriptors remain.
-    -- That remainder is listed as a further user if it is at least a quarter of the limit.
+    --- Return the `users` of a worker's file descriptors, or nil. Nothing tracks who holds a descriptor. But each connection holds one, so
+    -- the users of the connections are reported instead. Some descriptors remain unexplained, for example 400 if there are 900 descriptors
+    -- and 500 counted connections. That remainder is listed as a further user if it is at least a quarter of the limit.
     local function descriptor_users(worker_id, descriptor_count, descriptor_limit)
         local connections = connection_usage(deps.connections.of_worker(worker_id))
         if not connections then
@@ -129,7 +130,7 @@ function _M.new(deps)
     function self.report()
         return {
             -- The entries are grouped by the kind of resource and then by instance, as in usage["shared-dict"]["metrics"].
-            -- Of the resources that each worker has, only the instance of the fullest worker is reported.
+            -- Each worker has its own connections and file descriptors. For these, only the fullest worker is reported.
             usage = {
                 connections = { ["fullest-worker"] = connection_usage(deps.connections.fullest()) },
                 ["file-descriptors"] = { ["fullest-worker"] = highest_descriptor_usage() },

@@ -14,7 +14,8 @@ local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- This duration is longer than any keepalive_time.
 local VERY_LONG_MS = 2 ^ 40
 
--- Return the later fields (tail) of the current request's connection (false if this nginx build is unsupported), and the connection.
+-- Return the current request's connection in two views: its "tail", and the connection itself. The tail is the part of ngx_connection_t
+-- that has the fields used here. It is false if this nginx build is unsupported.
 local function current_tail()
     local connection = cast(REQUEST, get_request()).connection
     return tail_of(connection), connection
@@ -33,10 +34,10 @@ function _M.destination()
     end
     -- On a wildcard listener, this call makes nginx look up the actual local address. nil and 0 mean that it need not format it as text.
     local status = C.ngx_connection_local_sockaddr(connection, nil, 0)
-    if status ~= 0 then
+    if status ~= 0 then -- 0 is NGX_OK
         return nil
     end
-    local bytes = ffi_string(tail.local_sockaddr, tail.local_socklen) -- the variable avoids a tail call, for the sake of the JIT
+    local bytes = ffi_string(tail.local_sockaddr, tail.local_socklen) -- returning this directly would be a tail call, which hinders the JIT
     return bytes
 end
 

@@ -18,7 +18,7 @@ local MAX_BATCH_KEYS = 512
 local RESERVED_BYTES = 1024 * 1024
 -- A record must fit into one message between hosts.
 local MAX_VALUE_BYTES = 16 * 1024
-local UNUSED_NUMBER = 0
+local UNUSED_NUMBER = 0 -- every record has two numbers, but some kinds of record need fewer
 
 --- If the shared dict is new, queue a START record to tell the daemon that nginx has started with empty counters.
 -- Call this in nginx's master process.
@@ -26,7 +26,7 @@ function _M.prepare(dict)
     local is_new = dict:safe_add("started", true)
     if is_new then
         outbox.prepare(dict)
-        -- Every record has a kind, a key, a text and two numbers. A START record needs only its kind.
+        -- records.put takes a buffer, and the record's kind, key, text and two numbers. A START record needs only its kind.
         local start_record = records.put(buffer.new(), records.START, "", "", UNUSED_NUMBER, UNUSED_NUMBER)
         outbox.put(dict, start_record:get())
     end
@@ -80,7 +80,7 @@ function _M:flush()
     local host_id = has_pending_quotas and self.quotas:ensure_host_id()
     for key, quota in pairs(pending_quotas) do
         if host_id and quota.count > 0 then
-            local file = quota.name .. "." .. host_id
+            local file = quota.name .. "." .. host_id -- each host has its own file for each quota
             -- Keep a copy on disk, from which a host that missed the record can fetch it later.
             self.quotas:store(file, key, quota.count, quota.period_end, self.now())
             records.put(record_buffer, records.QUOTA, key, file, quota.count, quota.period_end)
@@ -105,7 +105,8 @@ local function add_to_batch(self, pending, key, entry)
 end
 
 --- Report usage of a rate limit to the other hosts. Negative usage is a refund. A rate limit is a leaky bucket, whose usage and capacity
--- are measured in microseconds of draining time: at 10 requests per second, one request uses 100,000 microseconds.
+-- are measured in microseconds of draining time: at 10 requests per second, one request uses 100,000 microseconds. `key` identifies the
+-- bucket, and `namespace` is the Kubernetes namespace that owns it.
 function _M:add_rate_usage(key, usage_us, capacity_us, namespace)
     local rate = self.pending_rates[key]
     if rate then

@@ -1,8 +1,8 @@
 --- Resolves references to large access checks. To avoid repeating such a check in every route, the daemon pushes it once, as a named
 -- setting. Routes contain only references of the form { stored = name } (see gateway/filter/stored.go).
 --
--- An example is a policy that allows thousands of users. Its setting is { list = { check } }, and in each route, the list of the filter
--- is { { stored = name } }. This module replaces that reference with a copy of the check.
+-- An example is a policy that allows thousands of users. The daemon pushes the setting { list = { check } }. In each route, the filter's
+-- list of checks is only { { stored = name } }. This module replaces that reference with a copy of the check.
 local _M = {}
 
 local NONE = {}
@@ -39,10 +39,11 @@ local function copy(value)
     return result
 end
 
---- Replace the references in a list of checks. The nth reference to a setting means the nth entry of that setting.
--- A reference also carries the fields that differ between routes, such as the owner.
+--- Replace the references in a list of checks. A setting may hold several checks: the first reference with its name means its first check,
+-- the second reference its second check, and so on. A reference also carries the fields that differ between routes, such as the owner.
+-- These are copied into the check.
 local function resolve_list(deps, list)
-    local counts = {}
+    local counts = {} -- how many references to each setting have been seen
     for i, reference in ipairs(list) do
         local name = reference.stored
         if name then
@@ -67,8 +68,8 @@ function _M.resolve(deps, pushed)
     -- In the daemon's JSON, a route with filters is nested under "stepped", and "steps" holds the filters by name.
     local filters = pushed and pushed.stepped and pushed.stepped.steps
     if filters and filters.stored then
-        -- `stored` only marks a route that has references.
-        -- Release 0.3 cannot resolve them, takes it for an unknown filter, and fails closed.
+        -- `filters.stored` is no real filter, but a marker for a route that has references. Release 0.3 cannot resolve references. It takes
+        -- the marker for an unknown filter, and so makes the route fail closed.
         filters.stored = nil
         for _, conf in pairs(filters) do
             resolve_list(deps, conf.list or NONE)

@@ -3,9 +3,9 @@
 -- Each object has two entries in a shared dict. For example, the pointer "host/shop.test" holds the hash "3fa9...", and the entry
 -- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
--- Reading a shared dict takes a lock, so requests avoid it. They compare the stamp, a version number of the whole configuration. While
--- the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp's low 32 bits are published in
--- lock-free shared memory for this comparison.
+-- Reading a shared dict takes a lock, so requests avoid it. Instead, they check the "stamp", a version number of the whole configuration.
+-- While the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp's low 32 bits are published in
+-- lock-free shared memory for this check.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -25,7 +25,7 @@ local collection_mt = { __index = collection }
 local UINT32_RANGE = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local HASH_DIGITS = 13
-local SWEPT_PER_YIELD = 250
+local SWEPT_PER_YIELD = 250 -- sweep() lets requests run after each this many objects
 local MAX_READ_ATTEMPTS = 3
 -- peek() keeps an object in the cache if its value has more list entries than this, such as a host with many routes.
 local LARGE_OBJECT_ENTRIES = 16
@@ -56,8 +56,8 @@ end
 --   nil, err; previous is the value that it replaces, or nil
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- Each property of the objects has its own table, by object name. A request then needs only one lookup, in `fresh_values`. A record
-    -- for each object would be more usual, but would cost two more CPU cache misses.
+    -- Each property of the objects has its own table, keyed by object name. A request then needs only one lookup, in `fresh_values`. One
+    -- table for each object would be more usual, but would cost two more CPU cache misses per request.
     local objects = setmetatable({
         state = self,
         prefix = kind .. "/",
@@ -78,7 +78,7 @@ function _M:decoded()
     return self.decoded_count
 end
 
---- A number that grows with each commit and each delete; 0 before the first push.
+--- Return the stamp, a number that grows with each commit and each delete. It is 0 before the first push.
 function _M:stamp()
     -- Shared memory holds only the low 32 bits of the stamp. While they are unchanged, the dict need not be read.
     if self.counters:stamp() == self.stamp_low_bits then
@@ -88,7 +88,7 @@ function _M:stamp()
     return self.cached_stamp
 end
 
---- The committed revision; 0 before the first push.
+--- Return the revision of the last push that was committed. It is 0 before the first push.
 function _M:committed()
     self:stamp() -- refreshes cached_revision if the stamp has changed
     return self.cached_revision
@@ -108,7 +108,7 @@ function _M:refresh()
     local stamp = read_stamp(meta)
     local published, revision
     repeat
-        if counters:stamp() ~= stamp % UINT32_RANGE then
+        if counters:stamp() ~= stamp % UINT32_RANGE then -- compares the low 32 bits
             counters:set_stamp(stamp)
         end
         -- Two workers can race: this worker reads 5, another worker commits and publishes 6, and then this worker overwrites the 6 with
@@ -121,7 +121,7 @@ function _M:refresh()
     if revision ~= self.cached_revision then
         self.cached_revision = revision
         self.report.revision = revision
-        self.report:write()
+        self.report:write() -- tells the daemon that this worker has the new revision
     end
     return revision
 end
@@ -135,8 +135,8 @@ local MAX_RETAINED_BYTES = 65536
 --- Read a body as a Lua string, and append eight whitespace characters that differ from call to call.
 --
 -- The reason is that LuaJIT keeps all strings in a hash table, and hashes only a few bytes of a long string. The bodies of similar hosts
--- would all get the same hash, which makes that table slow. The last eight bytes are always hashed, and JSON ignores trailing whitespace.
--- So a counter is appended in base 4, with one of JSON's four whitespace characters for each digit.
+-- would all get the same hash, which makes that table slow. The last eight bytes of a string are always hashed, and JSON ignores trailing
+-- whitespace. So we append a counter in base 4, and write each digit as one of JSON's four whitespace characters.
 local function read_padded_body(dict, hash)
     body_buffer:reset()
     local found = dict_bytes.append(dict, "body/" .. hash, body_buffer) -- copies the dict's value into the buffer
@@ -187,7 +187,7 @@ local function build_value(self, body, name, previous)
     return value, build_err
 end
 
---- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
+--- Shorten a hash to a number, to save memory: 30,000 hashes as strings take 2 MiB in a worker. The number has 52 bits, which is enough to
 -- tell the versions of one object apart. A hash that is not hexadecimal stays a string.
 local function shorten_hash(hash)
     return tonumber(sub(hash, 1, HASH_DIGITS), 16) or hash
@@ -214,7 +214,7 @@ end
 -- If the new version is unusable, the previous value stays in use.
 local function load(self, name, stamp)
     if self.stamp ~= stamp then
-        clear(self.fresh_values)
+        clear(self.fresh_values) -- the configuration has changed, so each cached value must be checked again
         self.stamp = stamp
     end
     local state = self.state
@@ -229,7 +229,7 @@ local function load(self, name, stamp)
         return cache_value(self, name, self.values[name])
     end
     -- The object is new to this worker, or it has changed.
-    local previous_value = self.values[name] or nil
+    local previous_value = self.values[name] or nil -- turns false into nil
     local body, body_hash = read_body(state.dict, pointer, hash)
     if not body_hash then
         note_deleted(self, name)

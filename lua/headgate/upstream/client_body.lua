@@ -19,6 +19,7 @@ local LONGEST_LINE = 256 * 1024
 local function new_reader(text, read_more)
     local reader = {}
     local position = 1 -- the index of the first unread byte in `text`
+    -- Append more input to `text`, and drop the bytes that were read. Return nil at the end of the input.
     local function fill()
         local piece = read_more()
         if piece then
@@ -76,10 +77,10 @@ local function read_chunked(reader, consume, trailers)
         end
     end
     -- Trailers follow the last chunk, up to an empty line.
-    for line in reader.line do
+    for line in reader.line do -- calls reader.line() until it returns nil
         local name, value = match(line, "^([^:]+):%s*(.*)")
         if not name then
-            return line == ""
+            return line == "" -- the empty line ends the body; any other line is malformed
         end
         trailers[lower(name)] = value
     end
@@ -96,10 +97,10 @@ end
 -- @treturn boolean whether the response is complete and no extra bytes follow it, so that the connection can be reused
 function _M.read(response, text, receive, max_bytes, sink)
     local bytes_read = #text
-    local err
+    local err -- the last error of receive(), which is needed further down
     local reader = new_reader(text, function()
         local piece
-        if bytes_read <= max_bytes then
+        if bytes_read <= max_bytes then -- beyond the limit, act as if the input had ended
             piece, err = receive()
             bytes_read = bytes_read + #(piece or "")
         end
@@ -124,7 +125,7 @@ function _M.read(response, text, receive, max_bytes, sink)
         -- The body ends when the peer closes the connection. After any other error, it is incomplete.
         reader.pass(math.huge, consume)
         response.body = err == "closed" and concat(pieces) or nil
-        return false
+        return false -- the connection cannot be reused
     end
     response.body = complete and concat(pieces) or nil
     return complete and reader.left() == 0

@@ -3,7 +3,7 @@
 --
 -- * If a request has no response yet, report its peer to hang_detector.lua.
 -- * If the response of an HTTPRoute is a stream, such as a watch without a Content-Length, extend its read timeout.
--- * If the client has left during the response, abort the response. nginx does not do that for upstreams with concurrency limits.
+-- * If the client has left during the response, abort the response. nginx does that itself, except for upstreams with a concurrency limit.
 local download = require "headgate.ffi.download"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
@@ -18,7 +18,7 @@ local STREAM_TIMEOUT_MS = 3600 * 1000
 local ABANDONED_TIMEOUT_MS = 60 * 1000
 
 --- Report whether a response is a stream. Server-sent events always are.
--- @tparam string stream_rule "unsized" if every response without a Content-Length also counts, or else "events"
+-- @tparam string stream_rule "events" if only server-sent events count, or "unsized" if every response without a Content-Length counts too
 local function is_stream(request, stream_rule)
     if stream_rule == "unsized" and not proxied.variable(request, "upstream_http_content_length") then
         return true
@@ -31,7 +31,7 @@ end
 --- Create the scanner of a worker.
 -- @tparam table deps
 --   handover       holds the upstream of each request; see route/handover.lua
---   peers          the state of all upstreams; see peers.lua
+--   peers          the load balancer's state, with one "runtime" table for each upstream; see peers.lua
 --   hang_detector  see hang_detector.lua
 --   sleep          ngx.sleep
 --   limited        whether some nginx locations ignore a client that disconnects; see route/limited.lua
@@ -44,7 +44,7 @@ function _M.new(deps)
     local streams = deps.handover.long_streams
     local self = {}
 
-    -- Report the peer of a request that has no response yet. `runtime` is this worker's state of the request's upstream.
+    -- Tell the hang detector that a peer has not responded to a request yet. `runtime` is this worker's state of the request's upstream.
     local function report_suspect(request, upstream_id)
         local runtime = deps.peers.runtimes[upstream_id]
         local peer = runtime and peers_by_address(runtime)[proxied.peer_address(request)]
@@ -60,7 +60,7 @@ function _M.new(deps)
     local function extend_stream(request, request_key)
         local is_first_look = type(streams[request_key]) == "string"
         if is_first_look and not is_stream(request, streams[request_key]) then
-            streams[request_key] = nil
+            streams[request_key] = nil -- an ordinary response keeps the route's timeout
         elseif proxied.client_has_left(request.connection) then
             proxied.shorten_read_timeout(request, ABANDONED_TIMEOUT_MS)
             streams[request_key] = nil
@@ -71,7 +71,8 @@ function _M.new(deps)
         end
     end
 
-    --- Do the three jobs for a batch of requests. Returns whether any of them is a stream, or may still become one.
+    --- Do the three jobs from the top of this file for a batch of requests. Return whether any of the requests is a stream, or may still
+    -- become one.
     local function inspect(request_keys)
         local any_stream = false
         for _, request_key in ipairs(request_keys) do
@@ -99,8 +100,8 @@ function _M.new(deps)
     --- Inspect all open requests in batches, and sleep between the batches so that the worker can serve requests.
     self.tick = timer_scan.new(list_open_requests, inspect, deps.sleep)
 
-    --- After a reload, nginx runs no more periodic timers in the old worker. This keeps ticking
-    -- until that worker's last stream has ended.
+    --- After a reload, nginx runs no more periodic timers in the old worker. drain() replaces them: it inspects the open requests once a
+    -- second, until that worker's last stream has ended.
     function self.drain()
         while inspect(list_open_requests()) do
             deps.sleep(1)

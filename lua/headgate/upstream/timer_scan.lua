@@ -4,7 +4,8 @@
 local _M = {}
 
 local TIMERS_PER_BATCH = 500
--- A busy worker may set new timers as fast as they are looked at, so the last batch has no limit.
+-- A busy worker may set new timers as fast as the scan walks them. To make sure that a scan ends, batch number MAX_BATCHES has no limit,
+-- and takes all remaining timers.
 local MAX_BATCHES = 400
 local PAUSE_SECONDS = 0.001
 
@@ -34,7 +35,7 @@ function _M.new(list, visit, sleep)
             return
         end
         running = true
-        local ok, err = pcall(scan)
+        local ok, err = pcall(scan) -- so that `running` is reset even after an error
         running = false
         assert(ok, err)
     end

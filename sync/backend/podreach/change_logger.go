@@ -16,9 +16,11 @@ type changeLogger struct {
 
 type nodeFamily struct{ node, family string }
 
-// logFreeze logs when the planner, which chooses the way to each node, freezes or resumes. why is empty while it is not frozen.
-// The planner freezes if most nodes become unreachable at once, because the fault is then probably this host's. It keeps the endpoints of
-// those nodes in use, and the host is "graded down": it reports worse health, so that a healthier host can take over its traffic.
+// logFreeze logs the start and the end of a freeze. why is the reason for the freeze, or "" if there is none.
+//
+// The planner (reach.Planner), which chooses the way to each node, freezes if most nodes become unreachable at once. The fault is then
+// probably this host's, so the planner keeps the endpoints of those nodes in use. The host is also "graded down": it reports worse health,
+// so that a healthier host can take over its traffic.
 func (l *changeLogger) logFreeze(why string) {
 	switch {
 	case why != "" && !l.frozen:
@@ -29,8 +31,8 @@ func (l *changeLogger) logFreeze(why string) {
 	l.frozen = why != ""
 }
 
-// logWayChanges logs each node and address family whose way has changed since the last call. A node can be listed several times. It
-// counts as unreachable if any of its entries is down.
+// logWayChanges logs each node and address family whose way has changed since the last call. EachWay may report the same node and family
+// several times, once for each group of pods that is routed separately. The node counts as unreachable if any of these entries is down.
 func (l *changeLogger) logWayChanges(p *reach.Planner) {
 	currentWays := make(map[nodeFamily]reach.Way, len(l.previousWays))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {

@@ -21,8 +21,8 @@ import (
 	"headgate/sync/backend/noderoutes"
 )
 
-// The timeout allows for one retransmitted SYN, which the kernel sends after 1 s. Two timeouts and the pause between the probes add up
-// to 3.4 s, after which a blocked network path is marked as down.
+// probeTimeout allows for one retransmitted SYN, which the kernel sends after 1 s. A blocked network path is marked as down after 3.4 s:
+// two timeouts, plus the pause between the two probes.
 const (
 	probeTimeout      = 1200 * time.Millisecond
 	failuresUntilDown = 2 // consecutive failed probes that mark a path as down
@@ -47,11 +47,12 @@ type Manager struct {
 	// noNodes is set while the input has no Kubernetes Nodes, so that there is nothing to route to.
 	noNodes atomic.Bool
 
-	mu                 sync.Mutex // guards all below
-	planner            *reach.Planner
-	plan               reach.Plan
-	appliedUnreachable []netip.Prefix // the unreachable networks of the last plan that the proxy has received
-	appliedTable       *reach.Table   // that plan's table of reachable pods; compared by pointer
+	mu      sync.Mutex // guards all below
+	planner *reach.Planner
+	plan    reach.Plan
+	// These two are from the last plan that the proxy has received (see MarkApplied). appliedTable is only compared by pointer.
+	appliedUnreachable []netip.Prefix // the networks that are unreachable
+	appliedTable       *reach.Table   // the table of reachable pods
 	timer              *time.Timer    // signals Changed when the plan asks to be recomputed
 	changeLog          changeLogger
 }
@@ -98,7 +99,8 @@ func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
 func (m *Manager) requestPlan() { wakeup.Send(m.changed) }
 
-// routesChanged asks for a new plan after a report from the VIP process. Without Nodes, that is needed only to deal with leftover routes.
+// routesChanged asks for a new plan after a report from the VIP process. If there are no Nodes, a plan is needed only if some routes are
+// still installed, because they must be removed.
 func (m *Manager) routesChanged() {
 	hasNodes := !m.noNodes.Load()
 	if hasNodes || len(m.routes.Observed().Routes) > 0 {
@@ -186,9 +188,12 @@ func (m *Manager) MarkApplied() {
 	}
 }
 
-// holdBackNewUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. Suppose that a node dies. The
-// VIP process aborts the stuck connections to it, and the proxy retries them. If the proxy still had that node's endpoints, it could
-// retry on the same dead node. So a newly unreachable network is held back until the proxy has the new endpoints.
+// holdBackNewUnreachable removes from d.Unreachable the networks that the proxy does not know about yet. knownToProxy is the sorted list of
+// those that it knows.
+//
+// Suppose that a node dies. The VIP process aborts the stuck connections to it, and the proxy retries them. If the proxy still had that
+// node's endpoints, it could retry on the same dead node. So a newly unreachable network is held back until the proxy has the new
+// endpoints.
 func holdBackNewUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(knownToProxy, p, netip.Prefix.Compare)

@@ -7,9 +7,11 @@ import (
 	"time"
 )
 
-// The workstation commands import the packages that read manifests and kubeconfigs, but never watch a file. This file lets those
-// packages build for macOS. A Watch then sends no signals, as on a Linux host where inotify is unavailable.
+// On macOS, headgate has only the commands for a workstation, such as `headgate lint`. They import the packages that read manifests and
+// kubeconfigs, but never watch a file. This file has stubs that let those packages build for macOS. A Watch then never reports a change, as
+// on a Linux host where inotify is unavailable.
 
+// On Linux, these are masks of inotify events.
 const (
 	changeEvents = 0
 	accessEvents = 0
@@ -26,7 +28,8 @@ func (*inotify) watched() []string          { return nil }
 func (*inotify) listen()                    {}
 func (*inotify) activityOf(string) activity { return activity{} }
 
-// HasWriter always reports that the result is unknown, because macOS has no file leases for ordinary programs.
+// HasWriter would report whether a process has the file open for writing. On macOS, the result is always unknown, because the Linux version
+// takes a file lease, and macOS has none for ordinary programs.
 func HasWriter(*os.File) (hasWriter, known bool) { return false, false }
 
 // ChangeTime returns when a file's content or metadata last changed.

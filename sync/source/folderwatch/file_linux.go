@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HasWriter detects a writer by requesting a read lease, which the kernel grants only if nobody has the file open for writing
-// (fcntl(2)). Only root and the file's owner may request one. known is false if the kernel gives no reliable result.
+// HasWriter reports whether any process has the file open for writing. It finds out by requesting a read lease, which the kernel grants
+// only if there is no writer (fcntl(2)). Only root and the file's owner may request a lease. known is false if the kernel gives no reliable
+// result.
 func HasWriter(opened *os.File) (hasWriter, known bool) {
 	fd := opened.Fd()
 	_, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_RDLCK)
@@ -22,7 +23,8 @@ func HasWriter(opened *os.File) (hasWriter, known bool) {
 	if !errors.Is(err, unix.EAGAIN) {
 		return false, false
 	}
-	// Trust a refusal only on local file systems, because network file systems also refuse leases for other reasons.
+	// EAGAIN means that the kernel has refused the lease. That proves a writer only on a local file system, because network file systems also
+	// refuse leases for other reasons.
 	local := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC}
 	var system unix.Statfs_t
 	err = unix.Fstatfs(int(fd), &system)

@@ -26,7 +26,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Watch signals changes to a set of paths. Only Changed is safe for concurrent use.
+// Watch signals changes to a set of paths, which are set with Follow. Of its methods, only Changed is safe for concurrent use.
 type Watch struct {
 	config  Config
 	log     *slog.Logger
@@ -76,7 +76,8 @@ func (w *Watch) Follow(paths []string) bool {
 		return false
 	}
 	added := false
-	// An entry that is created between resolving a path and watching it causes no event. So repeat until no watch is added.
+	// Resolving the paths and adding the watches takes time, and a file or link that is created in between causes no event. So resolve the
+	// paths again after adding watches, until no new watch is needed.
 	const maxAttempts = 10
 	for range maxAttempts {
 		targets := newWatchTargets(paths)
@@ -112,7 +113,7 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 		}
 		// Folders that hold followed files also need open and close events, so that IsBeingWritten can count the open descriptors.
 		if targets.contentFolders[folder] && w.watched[folder] != nil {
-			_ = w.watcher.add(folder, accessEvents) // The folder was watchable a moment ago, so ignore the error.
+			_ = w.watcher.add(folder, accessEvents) // adds to the watch's events; the folder was watchable a moment ago, so ignore the error
 		}
 	}
 	return added
@@ -159,8 +160,8 @@ func (w *Watch) IsBeingWritten(path string) bool {
 		return false
 	}
 	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
-		// An empty file counts as being written only while it is open. truncate(2) empties a file without opening it, so waiting for a
-		// close event could take forever.
+		// The file is empty, either because it is new or because it was truncated. It counts as being written only while it is open. truncate(2)
+		// empties a file without opening it, so waiting for a close event could take forever.
 		return state.opens > 0
 	}
 	return state.written
@@ -190,7 +191,7 @@ func (w *Watch) Settle(ctx context.Context) bool {
 // Close ends the watch; there are no more signals.
 func (w *Watch) Close() {
 	if w.watcher != nil {
-		_ = w.watcher.file.Close()
+		_ = w.watcher.file.Close() // makes listen return
 	}
 	<-w.ended
 }

@@ -17,8 +17,8 @@ const (
 	// changeEvents are requested for every watched folder.
 	changeEvents = unix.IN_CREATE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_ATTRIB | unix.IN_MOVE | unix.IN_DELETE |
 		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
-	// accessEvents are used to count a file's open descriptors. They are requested only for the folders that hold the files of interest.
-	// They are left out for the parents of those, because a folder such as /etc produces very many of them.
+	// accessEvents are used to count a file's open descriptors. They are requested only for the folders that hold the files of interest. The
+	// parents of those folders are watched without them, because a folder such as /etc produces very many such events.
 	accessEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
 )
 
@@ -30,12 +30,12 @@ type inotify struct {
 	// onChange is called with the path of each change, or with "" when events were lost.
 	onChange func(path string)
 
-	mu             sync.Mutex         // guards the fields below, and ensures that events are handled in order
-	watchByFolder  map[string]int32   // the watch descriptor of each folder
-	foldersByWatch map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
-	files          map[fileKey]activity
-	moved          activity // the state of the most recently renamed file
-	cookie         uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
+	mu             sync.Mutex           // guards the fields below, and ensures that events are handled in order
+	watchByFolder  map[string]int32     // the watch descriptor of each folder
+	foldersByWatch map[int32][]string   // the folders of each descriptor; mounts can give one folder several paths
+	files          map[fileKey]activity // what has happened to each file since a writer last closed it
+	moved          activity             // the activity of the most recently renamed file, which its new name inherits
+	cookie         uint32               // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
 	buffer         [16 << 10]byte
 }
 
@@ -67,6 +67,7 @@ func (n *inotify) add(folder string, events uint32) error {
 	var watch int
 	var addErr error
 	err := n.conn.Control(func(fd uintptr) {
+		// IN_MASK_ADD keeps the earlier events. IN_EXCL_UNLINK suppresses the events of files that are deleted but still open.
 		watch, addErr = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
 	})
 	err = errors.Join(err, addErr)
@@ -80,6 +81,7 @@ func (n *inotify) add(folder string, events uint32) error {
 	return nil
 }
 
+// remove stops watching a folder. The kernel's watch stays while another path of the same folder needs it.
 func (n *inotify) remove(folder string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -90,12 +92,13 @@ func (n *inotify) remove(folder string) {
 	delete(n.watchByFolder, folder)
 	n.foldersByWatch[watch] = slices.DeleteFunc(n.foldersByWatch[watch], func(path string) bool { return path == folder })
 	if len(n.foldersByWatch[watch]) == 0 {
-		// The kernel may have removed it already.
+		// Ignore errors, because the kernel may have removed the watch already.
 		_ = n.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
 		n.forget(watch)
 	}
 }
 
+// forget drops all state of a watch descriptor. The caller holds n.mu.
 func (n *inotify) forget(watch int32) {
 	for _, folder := range n.foldersByWatch[watch] {
 		delete(n.watchByFolder, folder)
@@ -176,7 +179,8 @@ func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 		state.opens++
 	case unix.IN_CLOSE_NOWRITE:
 		state.opens = max(0, state.opens-1)
-		// A link causes IN_CREATE too, but has no writer whose IN_CLOSE_WRITE would reset the flag. So reset it when the last reader closes.
+		// Creating a hard or symbolic link also causes IN_CREATE. But no writer follows whose IN_CLOSE_WRITE would clear the flag created, so
+		// clear it when the last reader closes the file.
 		state.created = state.created && state.opens > 0
 	case unix.IN_MODIFY:
 		state.written = true

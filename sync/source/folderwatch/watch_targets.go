@@ -16,10 +16,10 @@ type watchTargets struct {
 	folders        map[string]bool // all folders that need an inotify watch
 	wholeFolders   map[string]bool // the folders in which every entry matters
 	contentFolders map[string]bool // the folders that hold the files themselves; these also need open and close events
-	names          map[string]bool // single entries that matter, so that other events in a busy folder such as /tmp are ignored
+	names          map[string]bool // the full paths of single entries that matter; other events in a folder such as /tmp are ignored
 }
 
-// newWatchTargets resolves absolute paths.
+// newWatchTargets returns the targets for a list of absolute paths.
 func newWatchTargets(paths []string) *watchTargets {
 	t := &watchTargets{
 		folders: map[string]bool{}, wholeFolders: map[string]bool{}, contentFolders: map[string]bool{}, names: map[string]bool{},
@@ -37,20 +37,21 @@ func (t *watchTargets) isRelevant(name string) bool {
 
 // addPath resolves a path one element at a time. It records each symbolic link, and then the final entry or the first missing one.
 func (t *watchTargets) addPath(path string) {
-	resolved := "/"
-	rest := splitPath(path)
+	resolved := "/"         // the part of the path that is done, which has no symbolic links
+	rest := splitPath(path) // the elements that are left
 	for links := 0; len(rest) > 0; {
 		next := filepath.Join(resolved, rest[0]) // Join handles ".." correctly here, because the path so far has no symbolic links.
 		rest = rest[1:]
 		info, err := os.Lstat(next)
 		if err != nil {
-			t.addEntry(resolved, next)
+			t.addEntry(resolved, next) // the entry is missing, so watch for its creation
 			return
 		}
 		if info.Mode()&os.ModeSymlink == 0 {
 			resolved = next
 			continue
 		}
+		// The entry is a symbolic link. Watch the link itself, and then continue with its target.
 		t.addEntry(resolved, next)
 		target, err := os.Readlink(next)
 		links++
@@ -65,15 +66,15 @@ func (t *watchTargets) addPath(path string) {
 	// The path is fully resolved. For a folder, all its entries matter; for a file, only that one entry of its folder does.
 	if info, err := os.Lstat(resolved); err == nil && info.IsDir() {
 		t.wholeFolders[resolved], t.contentFolders[resolved] = true, true
-		t.addEntry(resolved, resolved)
+		t.addEntry(resolved, resolved) // watches the folder itself, and its entry in the parent
 		return
 	}
 	t.contentFolders[filepath.Dir(resolved)] = true
 	t.addEntry(filepath.Dir(resolved), resolved)
 }
 
-// addEntry watches an entry in a folder, and also watches the folder from its parent. A watch on the folder alone would miss its
-// replacement, and would report its removal only when no process has it open any more.
+// addEntry makes the entry with the full path name relevant, and watches its folder. It also watches the parent of that folder. A watch on
+// the folder alone would miss the folder's replacement, and would report its removal only when no process has it open any more.
 func (t *watchTargets) addEntry(folder, name string) {
 	parent := filepath.Dir(folder)
 	t.folders[folder], t.folders[parent] = true, true

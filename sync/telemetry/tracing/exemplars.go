@@ -43,6 +43,7 @@ func (exemplars *Exemplars) addExemplars(records []*record) {
 		if exemplars.current == nil || len(exemplars.current) >= exemplarsPerGeneration {
 			exemplars.current, exemplars.previous = map[bucketKey]Exemplar{}, exemplars.current
 		}
+		// MetricsLabel and MetricsSeconds are the route and the duration with which the histogram has counted this request.
 		key := bucketKey{route: traffic.ParseLabel(r.MetricsLabel), bucket: traffic.Bucket(r.MetricsSeconds)}
 		endTime := r.timeAt(r.DurationMicros) // the request's start plus its duration in microseconds
 		exemplars.current[key] = Exemplar{TraceID: hex.EncodeToString(r.traceID), Seconds: max(0, r.MetricsSeconds), Time: endTime}

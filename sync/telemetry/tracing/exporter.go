@@ -34,11 +34,12 @@ type Config struct {
 	FetchRecords func(context.Context) ([]byte, uint64, error)
 	// Model returns the routing configuration that the proxy currently serves, or nil.
 	Model         func() *model.Model
-	Host, Version string
+	Host, Version string // this host's name and headgate's version, which are sent with the spans
 	Log           *slog.Logger
 }
 
-// Stats holds the Exporter's counters since its start. All count traced requests, except RejectedSpans and Retries.
+// Stats holds the Exporter's counters since its start. RejectedSpans counts spans, and Retries counts repeated exports. The other numbers
+// count traced requests.
 type Stats struct {
 	Exported, DroppedByProxy, DroppedByQueue, DroppedByExport uint64
 	RejectedSpans, Retries                                    uint64
@@ -53,7 +54,7 @@ type Exporter struct {
 	Exemplars // example traces that the metrics link to from the histogram of request durations
 
 	config Config
-	sender sender
+	sender sender // the HTTP client for the OTLP receiver
 	// post sends one encoded batch and returns the number of spans that the receiver rejected. Tests replace it.
 	post       func(context.Context, config.Tracing, []byte) (uint64, error)
 	batchReady chan struct{} // signals that the queue holds a full batch; capacity 1
@@ -83,7 +84,8 @@ func (e *Exporter) Stats() Stats {
 // daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
-	// sendCtx is canceled only flushTimeout after ctx, by the goroutine below. That gives the final export time to finish.
+	// The exports use sendCtx, which outlives ctx by flushTimeout, so that the final export has time to finish. The goroutine below cancels
+	// it.
 	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelSend()
 	// Fetching has its own goroutine, so that it continues while an export is being retried.
@@ -200,7 +202,7 @@ func (e *Exporter) postWithRetries(ctx context.Context, body []byte) bool {
 			if !statusErr.retryable() {
 				return false
 			}
-			pause = max(pause, min(statusErr.retryAfter, maxRetryDuration))
+			pause = max(pause, min(statusErr.retryAfter, maxRetryDuration)) // honors the receiver's Retry-After header, up to a limit
 		}
 		canceled := !retry.Sleep(ctx, pause)
 		if canceled || time.Now().After(deadline) {

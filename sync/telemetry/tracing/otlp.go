@@ -90,17 +90,18 @@ func encodeExportRequest(resourceAttrs attributes, list []span) message {
 	return message{}.appendBytes(resourceSpans, message{}.appendBytes(resource, encodedResource).appendBytes(scopeSpans, scoped))
 }
 
-// field returns the encoded value of a field, or nil if the field is missing or the message is malformed.
+// field returns the encoded value of a field without its tag, or nil if the field is missing or the message is malformed.
 func (m message) field(number protowire.Number, wireType protowire.Type) []byte {
 	for {
-		fieldNumber, fieldType, n := protowire.ConsumeField(m)
-		if n < 0 {
+		// The length covers the tag and the value. It is negative at the end of the message, or after an error.
+		fieldNumber, fieldType, fieldLength := protowire.ConsumeField(m)
+		if fieldLength < 0 {
 			return nil
 		}
 		if fieldNumber == number && fieldType == wireType {
-			return m[protowire.SizeTag(number):n]
+			return m[protowire.SizeTag(number):fieldLength]
 		}
-		m = m[n:]
+		m = m[fieldLength:]
 	}
 }
 

@@ -61,7 +61,7 @@ func parseRecord(line []byte) (*record, bool) {
 		&r.HeaderTimes, &r.ResponseTimes,
 		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.TraceState, &r.FailureReason,
 	} {
-		if value, after, whole := strings.Cut(rest, "\r"); whole {
+		if value, after, whole := strings.Cut(rest, "\r"); whole { // without its "\r", the field is truncated
 			*field, rest = value, after
 		}
 	}
@@ -160,7 +160,7 @@ func splitUpstreamList(list string) perAttemptList {
 	return strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 }
 
-// ofAttempt returns "-", as nginx writes a missing value, if the list is too short.
+// ofAttempt returns the value for attempt i. If the list is too short, it returns "-", which is how nginx writes a missing value.
 func (l perAttemptList) ofAttempt(i int) string {
 	if i < len(l) {
 		return l[i]
@@ -184,7 +184,7 @@ func (r *record) attempts() []attempt {
 		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: end}
 		refusedByBalancer := i == last && strings.HasSuffix(r.PeerMark, "-")
 		if !refusedByBalancer {
-			a.peer, _ = netip.ParseAddrPort(peers[i]) // fails for the pool's fallback server, which responds with 503
+			a.peer, _ = netip.ParseAddrPort(peers[i]) // a.peer stays invalid if nginx has used the pool's fallback server, which responds with 503
 		}
 		a.status, _ = strconv.Atoi(statuses.ofAttempt(i))                // 0 for "-"
 		seconds, _ := strconv.ParseFloat(responseTimes.ofAttempt(i), 64) // 0 for "-"
@@ -192,8 +192,8 @@ func (r *record) attempts() []attempt {
 		a.pickStart, a.begin = end-durationMicros, end-durationMicros
 		if hasExactStartTimes {
 			a.pickStart, a.begin = r.PickTimes[2*i], r.PickTimes[2*i+1]
-			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored,
-			// because nginx's clock is that coarse.
+			// With an exact start, the attempt's duration also gives its real end. That can be well before `end`, because a slow client may still be
+			// reading the buffered response. A gap of up to 10 ms is ignored, because nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000
 			if measuredEnd := a.begin + durationMicros; end-measuredEnd > maxIgnoredGapMicros {
 				a.end = measuredEnd

@@ -63,7 +63,7 @@ func (s *sender) close() {
 // updateTransport creates the transport on first use, and replaces it whenever the content of caFile has changed.
 func (s *sender) updateTransport(caFile string) (err error) {
 	var pem []byte
-	var pool *x509.CertPool
+	var pool *x509.CertPool // nil means the system's CAs
 	if caFile != "" {
 		if pem, err = os.ReadFile(caFile); err != nil {
 			return fmt.Errorf("tracing.caFile: %w", err)
@@ -162,6 +162,7 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 	return rejectedSpans(responseBody), nil
 }
 
+// portHint returns advice for an error message if the endpoint has the port of OTLP/gRPC, and otherwise "".
 func portHint(u *url.URL) string {
 	if u.Port() == "4317" {
 		return " (4317 is the port of OTLP/gRPC: write that of OTLP/HTTP, usually 4318)"
@@ -169,6 +170,7 @@ func portHint(u *url.URL) string {
 	return ""
 }
 
+// parseRetryAfter reads a Retry-After header, which holds either seconds or a date. It returns 0 if the header is missing or invalid.
 func parseRetryAfter(value string) time.Duration {
 	const maxBits = 31 // small enough that the conversion to a Duration cannot overflow
 	if seconds, err := strconv.ParseUint(value, 10, maxBits); err == nil {

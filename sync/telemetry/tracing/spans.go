@@ -90,7 +90,7 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 	request := r.requestSpan(m, globalNameTemplate)
 	spans := []span{request}
 	attempts := r.attempts()
-	reason := "first"   // why the next attempt was made
+	reason := "first"   // why the next attempt was made: "first", "redirect", or the error type of the attempt before it
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
 	for i, try := range attempts {
 		pick := r.newSpan("pick", kindInternal, request.id, try.pickStart, try.begin)
@@ -108,7 +108,7 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 		}
 		pick.attributes.addString("headgate.peer", try.peer.String())
 		s := r.attemptSpan(try, request.id)
-		s.attributes.addInt("http.request.resend_count", i)
+		s.attributes.addInt("http.request.resend_count", i) // left out for the first attempt, because addInt skips 0
 		s.attributes.addString("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
 		// A further attempt is either a retry after this attempt's error, or follows an internal redirect in nginx.
@@ -125,7 +125,8 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 	return spans
 }
 
-// method returns the value of the attribute http.request.method, and the form of the method that is used in span names.
+// method returns the value of the attribute http.request.method, and the form of the method that is used in span names. For an unknown
+// method, the conventions prescribe "_OTHER" and "HTTP".
 func (r *record) method() (attribute, name string) {
 	switch r.Method {
 	case "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY":
@@ -134,6 +135,7 @@ func (r *record) method() (attribute, name string) {
 	return "_OTHER", "HTTP"
 }
 
+// requestSpan returns the server span, which covers the whole request. m is the proxy's configuration, and may be nil.
 func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	// A label encodes a route's host, Kubernetes object and Service. Prefer MetricsLabel, which names the canary if one was chosen.
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.RouteLabel))
@@ -181,6 +183,7 @@ func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	return s
 }
 
+// attemptSpan returns the client span for one attempt to reach a backend.
 func (r *record) attemptSpan(try attempt, parent []byte) span {
 	method, name := r.method()
 	s := r.newSpan(name, kindClient, parent, try.begin, try.end)
@@ -196,8 +199,8 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. errorType returns a number
-	// only for a status from the backend, also for one that made nginx retry.
+	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. try.responded does not cover a backend's
+	// status that made nginx retry, such as a 503. In that case, errorType returns the status as text.
 	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
 	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
@@ -221,18 +224,19 @@ func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey
 		}
 		return written
 	})
-	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "") // the cut may have split a character
 }
 
-// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record only has the
-// route's label, which all paths with the same object and backend share, so the request's path is matched against these again. The
-// result is "" if the match is ambiguous, for example between several regular expressions.
+// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record does not name
+// that path. It only has the route's label, which is the same for all paths with the same object and backend. So the request's path is
+// matched against those paths again. The result is "" if the match is ambiguous, for example between several regular expressions.
 func (r *record) matchedPath(m *model.Model) string {
 	if m == nil || r.RouteLabel == "" {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
-	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Search both.
+	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Each start key
+	// finds the beginning of one of these places.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
 		for _, h := range m.Hosts[at:] {
@@ -253,7 +257,7 @@ func (r *record) matchedPathInHost(h *model.Host) string {
 	requestPath, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
 	cleaned := path.Clean(requestPath) + "/"
 	var regexes []string
-	var label []byte
+	var label []byte // a buffer that is reused for each route
 	wanted := []byte(r.RouteLabel)
 	for _, route := range h.Routes {
 		label = traffic.AppendLabel(label[:0], h.Name, route.Source)

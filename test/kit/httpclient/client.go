@@ -101,13 +101,14 @@ func (c Client) Open(tb testing.TB, r Request) *http.Response {
 	return response
 }
 
-// prepare starts the timeout, and sets r.Via if it is nil. The returned function releases both.
+// prepare starts the timeout, and gives the request a new transport (r.Via) if it has none. The returned function cancels the context, and
+// closes the idle connections of that new transport.
 func (c Client) prepare(ctx context.Context, r *Request) (context.Context, func()) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, defaultTimeout))
 	if r.Via != nil {
 		return ctx, cancel
 	}
-	c.From = cmp.Or(r.From, c.From)
+	c.From = cmp.Or(r.From, c.From) // c is a copy, so these changes apply only to this request
 	c.TLS = cmp.Or(r.TLS, c.TLS)
 	transport := c.Transport()
 	r.Via = transport
@@ -130,7 +131,7 @@ func (c Client) send(ctx context.Context, r Request) (*http.Response, error) {
 		request.SetBasicAuth(request.URL.User.Username(), password)
 	}
 	maps.Copy(request.Header, parseHeader(r.Header))
-	request.Host = cmp.Or(request.Header.Get("Host"), request.Host)
+	request.Host = cmp.Or(request.Header.Get("Host"), request.Host) // net/http sends this field, and ignores a Host in Header
 	request.Header.Del("Host")
 	if c.Jar == nil {
 		return r.Via.RoundTrip(request) // an http.Client would reject the malformed redirects that some tests look at

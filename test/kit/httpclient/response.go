@@ -25,7 +25,8 @@ type Response struct {
 	Trailer http.Header
 	TLS     *tls.ConnectionState // nil for plain HTTP
 	Request *http.Request        // as the client has sent it
-	// Echo is the request as the backend has received it. It is empty unless an echoing backend has responded.
+	// Echo is the request as the backend has received it. It is empty unless the response comes from an echoing backend, which is a test
+	// backend that returns the request as JSON.
 	Echo backend.Request
 }
 
@@ -36,7 +37,7 @@ func Read(r *http.Response) Response {
 	got := Response{
 		Err: err, Status: r.StatusCode, Proto: r.Proto, Header: r.Header, Body: string(body), Trailer: r.Trailer, TLS: r.TLS, Request: r.Request,
 	}
-	_ = json.Unmarshal(body, &got.Echo) // other bodies leave it empty
+	_ = json.Unmarshal(body, &got.Echo) // if the body is not an echo, Echo stays empty
 	return got
 }
 

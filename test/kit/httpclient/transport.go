@@ -43,7 +43,8 @@ func (c Client) Transport() *http.Transport {
 	}
 }
 
-// connect dials address. If address lacks a host or a port, the URL supplies it.
+// connect dials address, which is c.HTTP or c.HTTPS. urlAddress is the "host:port" of the request's URL. It supplies the port if address
+// has none, and also the host if address is empty.
 func (c Client) connect(ctx context.Context, address, urlAddress string) (net.Conn, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		host, port, _ := net.SplitHostPort(urlAddress)

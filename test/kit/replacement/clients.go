@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// smallSample is large enough that a cluster with a share of 10 % is missed less than once in a billion samples.
+	// smallSample is a number of requests. It is large enough that a cluster with a share of 10 % gets none of them less than once in a
+	// billion samples.
 	smallSample = 200
 	// longLivedPerCluster is how many connections of each kind, and how many sticky sessions, each cluster gets.
 	longLivedPerCluster = 4
@@ -119,11 +120,11 @@ func (s *scenario) expectBoth(targets ...target) {
 	}
 }
 
-// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may
-// reach the wrong one.
+// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may reach
+// the wrong one. what describes the results for the failure message.
 func (s *scenario) retryUntilEnough(what string, try func() bool) {
 	found := 0
-	for range longLivedPerCluster * smallSample {
+	for range longLivedPerCluster * smallSample { // allows smallSample tries for each success
 		if try() {
 			found++
 		}
@@ -138,7 +139,7 @@ func (s *scenario) retryUntilEnough(what string, try func() bool) {
 func (s *scenario) openConversations(cluster string) {
 	for _, to := range []target{s.route, s.balancer} {
 		s.retryUntilEnough("connections to "+cluster+" through the "+to.kind, func() bool {
-			conversation := s.sharedLab.StartConversation(to.address, strings.TrimPrefix(to.url, "http://"))
+			conversation := s.sharedLab.StartConversation(to.address, strings.TrimPrefix(to.url, "http://")) // the address and the hostname
 			if conversation.Peer.Cluster != cluster {
 				conversation.Close()
 				return false
@@ -187,7 +188,7 @@ func (s *scenario) checkClients() {
 		} else if moved {
 			s.recordFailure("a sticky session has moved from %v to %v", browser.boundPod, pod)
 		}
-		return moved
+		return moved // also true after an error, because pod is then empty
 	})
 	for _, traffic := range s.traffic {
 		s.recordLoadSegment(traffic.Cut()) // Cut returns the results since its previous call, and leaves the load running

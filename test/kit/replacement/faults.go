@@ -20,7 +20,8 @@ import (
 // WebSockets and plain TCP connections.
 //
 // shift("green=50") runs `headgate clusters shift` to set the clusters' shares of the traffic. expectOnly and expectBoth check which
-// clusters respond. awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts.
+// clusters respond. awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts. Its second argument
+// describes the condition for the failure message. awaitServing waits until a cluster has no problem and all its pods respond.
 
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
 const FailoverTimeout = time.Second
@@ -33,7 +34,7 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 		s.labsByCluster[green].WriteKubeconfig(path)
 		wrong, err := clientcmd.LoadFromFile(path)
 		product.Must(s.t, err)
-		blueConfig, err := clientcmd.LoadFromFile(host.Path("kubeconfig"))
+		blueConfig, err := clientcmd.LoadFromFile(host.Path("kubeconfig")) // the host's first kubeconfig, which is blue's
 		product.Must(s.t, err)
 		wrong.AuthInfos = blueConfig.AuthInfos
 		product.Must(s.t, clientcmd.WriteToFile(*wrong, path))
@@ -56,6 +57,7 @@ func (s *scenario) emptyGreen() {
 	s.shift("green=50")
 	s.expectBoth(s.targets()...)
 	pods := s.labsByCluster[green].Pods()
+	// The callback runs while the pods are terminating but still respond, so that no request needs to fail.
 	evictAll(pods, func() {
 		s.awaitCluster(green, "have no endpoints", func(c clusters.Details) bool { return c.Endpoints == 0 })
 		for _, to := range s.targets() {
@@ -79,8 +81,8 @@ func (s *scenario) emptyGreen() {
 	s.awaitServing(green)
 }
 
-// acceptLossOfPods waits until no gateway host has an endpoint of the cluster. If the API server recently had trouble, headgate keeps
-// vanished endpoints as a precaution. So this function runs `headgate accept`, as an administrator would.
+// acceptLossOfPods waits until no gateway host has an endpoint of the cluster. If the API server recently had trouble, the loss guard keeps
+// vanished endpoints in use. So this function runs `headgate accept` while it waits, as an administrator would.
 func (s *scenario) acceptLossOfPods(cluster string) {
 	for _, host := range s.hosts {
 		host.AwaitReport(func(report reach.Report) error {
@@ -123,7 +125,8 @@ func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
 	host.Reboot()
 	s.awaitCluster(unreadableCluster, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
 
-	// Empty one Service in the readable cluster and restore it. The hosts must notice both changes.
+	// Empty one Service in the readable cluster by giving it a selector that matches no pod, and then restore it. The hosts must notice both
+	// changes.
 	s.selectPods(readableCluster, "nothing")
 	s.awaitCluster(readableCluster, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
 	s.selectPods(readableCluster, "web")
@@ -134,7 +137,7 @@ func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
 		to.cluster = cluster
 		s.awaitPods(to, cluster)
 	}
-	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx
+	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx, so later checks must compare with its PID and reload count
 	s.expectBoth(append(s.targets(), s.ingress.atHost(host))...)
 
 	s.labsByCluster[unreadableCluster].OpenAPI()
@@ -149,7 +152,8 @@ func (s *scenario) selectPods(cluster, app string) {
 	product.Must(s.t, err)
 }
 
-// failOver cuts off all of blue's nodes, including its API server, while blue provides the routes and has 90 % of the traffic.
+// failOver cuts off all of blue's nodes, including its API server. At this point, the gateway still takes its routes from blue, and sends
+// blue 90 % of the traffic.
 // Requests in flight may fail, so the regular load pauses until green has taken over. Connections to green must survive.
 func (s *scenario) failOver() {
 	s.closeConversations(blue)
@@ -158,6 +162,7 @@ func (s *scenario) failOver() {
 	s.startLoad()
 	s.expectOnly(green)
 
+	// Reconnect blue's nodes, and restore the connections for the next step.
 	for _, node := range s.labsByCluster[blue].Nodes {
 		node.Heal()
 	}
@@ -174,14 +179,14 @@ func (s *scenario) killBlue() time.Duration {
 	for _, to := range s.targets() {
 		config := s.loadGeneratorConfig(to)
 		config.Timeout = FailoverTimeout
-		config.Rate = 50 // on a fixed schedule, so that requests that hang do not hold up later ones
+		config.Rate = 50 // requests per second, on a fixed schedule, so that requests that hang do not hold up later ones
 		generator := load.Start(s.t.Context(), config)
 		defer generator.Stop()
 		generators = append(generators, generator)
 	}
 	died := time.Now()
 	for _, node := range s.labsByCluster[blue].Nodes {
-		node.Cut()
+		node.Cut() // drops all of the node's frames, as if it had lost power
 	}
 	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
 

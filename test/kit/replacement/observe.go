@@ -52,13 +52,14 @@ func (s *site) acmeSecrets(cluster string) (secrets []string) {
 	list, err := s.labsByCluster[cluster].API.Client.CoreV1().Secrets("headgate-acme").List(s.t.Context(), metav1.ListOptions{})
 	product.Must(s.t, err)
 	for _, secret := range list.Items {
-		hash := sha256.Sum256(fmt.Append(nil, secret.Data)) // fmt prints a map sorted by key, so the hash is stable
-		secrets = append(secrets, fmt.Sprintf("%s %.4x", secret.Name, hash))
+		hash := sha256.Sum256(fmt.Append(nil, secret.Data))                  // fmt prints a map sorted by key, so the hash is stable
+		secrets = append(secrets, fmt.Sprintf("%s %.4x", secret.Name, hash)) // the first four bytes are enough
 	}
 	return secrets
 }
 
-// awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both gateway hosts.
+// awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both gateway hosts. expectation describes the
+// condition for the failure message, such as "be the home".
 func (s *site) awaitCluster(name, expectation string, condition func(clusters.Details) bool) {
 	s.t.Helper()
 	for _, host := range s.hosts {

@@ -58,15 +58,18 @@ type Share struct {
 	Percent  float64 `json:"percent"`
 }
 
-// scenario is the state of one Run. The site holds the gateway hosts (s.hosts), the clusters, and the targets through
-// which clients reach the application, such as s.ingress. The clients keep steady load, long-lived connections ("conversations"), sticky
-// sessions and UDP flows going across the steps. s.sample(target, n) sends n requests, and counts the responses by cluster.
+// scenario is the state of one Run. The embedded site holds the gateway hosts (s.hosts), the clusters, and the targets through which
+// clients reach the application, such as s.ingress. The embedded clients keep traffic going across the steps: steady load, long-lived
+// connections ("conversations"), sticky sessions and UDP flows.
+//
+// The steps use three checks. s.sample(target, n) sends n requests, and counts the responses by cluster. s.expectOnly(cluster) checks that
+// only this cluster responds. s.awaitServing(cluster) waits until all of the cluster's pods respond.
 type scenario struct {
 	*site
 	clients
 	config  Config
 	result  Result
-	current Step
+	current Step // the step that is running
 }
 
 // Run plays the scenario. It counts what clients notice in the Result. Anything else that goes wrong, such as a command that fails or
@@ -129,7 +132,7 @@ func (s *scenario) addGreen() {
 	}
 	s.awaitServing(green)
 	s.expectOnly(blue)
-	// The pod networks overlap, and the hosts' kernel routes must still lead to blue's nodes.
+	// The pod networks of the two clusters overlap. Adding green must not have moved the hosts' kernel routes away from blue's nodes.
 	for _, host := range s.hosts {
 		host.AwaitRoutes(s.labsByCluster[blue].PodNetworkRoutes()...)
 	}
@@ -143,6 +146,7 @@ func (s *scenario) testGreen() {
 			s.t.Errorf("%s: the header selects green, but the responses came from %v", to.kind, responses)
 		}
 	}
+	// `headgate compare` must find no difference between the responses of the two clusters, apart from the body, which names the pod.
 	s.run(s.hosts[0], "compare", "--cluster", green, "--new", vip, "--host", shopHost, "--ignore", "body")
 	if addresses := s.publishedAddresses(green); addresses != (addressesInStatus{}) {
 		s.t.Errorf("green is not the home, but its objects have the addresses %+v", addresses)
@@ -154,7 +158,8 @@ func (s *scenario) shiftTenPercent() {
 	for _, to := range s.targets() {
 		requests := 10_000
 		if to.balancedPerConnection {
-			// Each request needs a new connection here, so send fewer. With 4,000, chance still moves the share by only about 0.5 points.
+			// Each request needs a new connection here, so send fewer. With 4,000 requests, the random error of the measured share is still only
+			// about 0.5 percentage points.
 			requests = 4_000
 		}
 		percent := 100 * float64(s.sample(to, requests)[green]) / float64(requests)
@@ -187,7 +192,7 @@ func (s *scenario) changeHome() {
 		}
 		return nil
 	})
-	s.publishNewHostname(green, "new-home.example.com") // a new Ingress in green shows that the routes now come from there
+	s.publishNewHostname(green, "new-home.example.com") // if a new Ingress in green is served, the routes come from there
 	s.expectOnly(green)
 }
 
@@ -201,6 +206,7 @@ func (s *scenario) drainBlue() {
 		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
 	}
 	s.closeConversations(blue)
+	// Stop using the sticky sessions on blue's pods, so that they become idle.
 	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool { return browser.boundPod.Cluster == blue })
 	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "100s")
 }
@@ -222,7 +228,7 @@ func (s *scenario) deleteBlue() {
 	for _, host := range s.hosts {
 		to := s.ingress.atHost(host)
 		to.method = http.MethodPost
-		s.sample(to, smallSample)
+		s.sample(to, smallSample) // records each failed request in the current step
 	}
 	s.publishNewHostname(green, "green-alone.example.com")
 	s.expectOnly(green)
@@ -232,14 +238,15 @@ func (s *scenario) deleteBlue() {
 	s.stopLoad()
 }
 
-// shift runs `headgate clusters shift` on the standby host, which gets no traffic. So the shift works only if it spreads to the other
-// host.
+// shift runs `headgate clusters shift` on the second host, which owns no VIP and so gets no traffic. The shift therefore takes effect only
+// if it is replicated to the first host.
 func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
 // configForBothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster
-// with a header. A companion is a NodePort Service that headgate creates for pods which it cannot reach in any other way.
+// with a header. Here these are the client machine and the network of the gateway hosts, which run `headgate compare`. A companion is a
+// NodePort Service that headgate creates for pods which it cannot reach in any other way.
 func (s *scenario) configForBothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:

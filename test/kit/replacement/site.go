@@ -22,8 +22,9 @@ import (
 //go:embed application.yaml
 var application string
 
-// placeholder is a Service that takes the first address of the pool, .150, so that blue's objects get the following ones. It is then
-// deleted. Green's objects must later inherit blue's addresses. Without the gap, a fresh allocation could give the same result by chance.
+// placeholder is a temporary Service that takes the first address of the pool, 10.50.0.150. Blue's objects then get the following
+// addresses, and the placeholder is deleted. Later, green's objects must inherit blue's addresses. The free first address makes that test
+// meaningful: a fresh allocation would start at .150, so it cannot give the same result by chance.
 const placeholder = `
 apiVersion: v1
 kind: Service
@@ -54,6 +55,7 @@ type site struct {
 
 // newSite starts both clusters with the application, and returns when the edge hosts serve blue. They know nothing of green yet.
 func newSite(t testing.TB, headgate string) *site {
+	// Rate is the number of requests per second of the generated load.
 	blueLab := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
 	s := &site{
 		t: t, sharedLab: blueLab, labsByCluster: map[string]*cnilab.Lab{blue: blueLab, green: blueLab.AddCluster(green)},
@@ -92,20 +94,20 @@ func (s *site) targets() []target { return []target{s.ingress, s.route, s.balanc
 func (s *site) startCA() (string, *x509.CertPool) {
 	pebble.DisableDelays()
 	pebble.SkipChallenges()
-	router := s.sharedLab.Local.IPv4(1).String()
-	const noNameServer, defaultLifetime = "", 0 // The CA skips challenges, so it resolves no names.
+	router := s.sharedLab.Local.IPv4(1).String() // 10.50.0.1, the first address of the edge hosts' network
+	const noNameServer, defaultLifetime = "", 0  // The CA skips challenges, so it resolves no names.
 	ca := pebble.New(noNameServer, defaultLifetime)
 	directory, root := ca.Serve(s.t, s.sharedLab.Router.Listen(router+":14000"))
 	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}",
 		directory, s.writeTempFile(root), router), ca.Roots
 }
 
-// addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently. The first host has
-// many workers, to show that the total shares are still right.
-// The heartbeat is slow, so that a busy machine moves no address.
+// addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently, so the first host gets
+// many workers, to show that the total shares are still right. The VIP heartbeat is slow and tolerant, so that a busy test machine causes
+// no failover.
 func (s *site) addHosts(acmeSettings string) {
-	key := make([]byte, 32)
-	_, _ = rand.Read(key) // it never fails
+	key := make([]byte, 32) // the shared secret of the two hosts (gossip.keyFile)
+	_, _ = rand.Read(key)   // it never fails
 	keyFile := s.writeTempFile(base64.StdEncoding.AppendEncode(nil, key))
 	for i, host := range []struct{ priority, workers int }{{priority: 200, workers: 32}, {priority: 100, workers: 2}} {
 		settings := fmt.Sprintf(`
@@ -183,7 +185,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}`, hostname)
 }
 
-// reload replaces the keys about clusters in a host's configuration.
+// reload rewrites a host's headgate.yaml as its fixed settings plus clusterSettings, and makes the daemon read it again.
 func (s *site) reload(host *cnilab.Edge, clusterSettings string) {
 	host.Configure(s.fixedSettings[host] + clusterSettings)
 	s.run(host, "reload")
@@ -197,6 +199,7 @@ func (s *site) run(host *cnilab.Edge, arguments ...string) {
 	}
 }
 
+// await repeats check until it returns nil, and fails the test after a timeout.
 func (s *site) await(check func() error) {
 	s.t.Helper()
 	s.sharedLab.Await(check)

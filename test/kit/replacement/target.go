@@ -93,7 +93,7 @@ func (s *site) get(client *http.Client, to target) (pod cnilab.PodResponse, err 
 	return pod, err
 }
 
-// getOverNewConnection is get over a new connection.
+// getOverNewConnection sends one request over a connection of its own, and returns which pod has responded.
 func (s *site) getOverNewConnection(to target) (cnilab.PodResponse, error) {
 	client := s.newClient(to)
 	defer client.CloseIdleConnections()
@@ -104,7 +104,7 @@ func (s *site) getOverNewConnection(to target) (cnilab.PodResponse, error) {
 func (s *site) awaitPods(to target, cluster string) {
 	s.t.Helper()
 	seen := map[string]bool{}
-	s.await(func() error {
+	s.await(func() error { // repeats the function until it returns nil; seen grows across the repetitions
 		for range 20 {
 			pod, err := s.getOverNewConnection(to)
 			if err != nil {

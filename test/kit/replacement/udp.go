@@ -34,14 +34,14 @@ func (f flow) exchange() (pod cnilab.PodResponse, err error) {
 	return pod, err
 }
 
-// openFlows starts UDP flows to a cluster, which must be getting all traffic. A flow to the other cluster would keep that cluster
-// from draining until the kernel's conntrack entry expires.
+// openFlows starts UDP flows to the pods of a cluster. Call it only while that cluster gets all traffic. A flow that reached the other
+// cluster would keep that one from draining until the kernel's conntrack entry expires.
 func (s *scenario) openFlows(cluster string) {
 	for _, pod := range s.labsByCluster[cluster].Pods() {
 		pod.ServeUDP(udpTargetPort)
 	}
-	for range longLivedPerCluster {
-		conn, err := s.sharedLab.Client.Dial(s.t.Context(), "udp", s.balancer.address)
+	for range longLivedPerCluster { // the number of long-lived clients of each kind
+		conn, err := s.sharedLab.Client.Dial(s.t.Context(), "udp", s.balancer.address) // the address of the LoadBalancer Service
 		product.Must(s.t, err)
 		s.t.Cleanup(func() { _ = conn.Close() })
 		f := flow{conn: conn}
@@ -51,8 +51,8 @@ func (s *scenario) openFlows(cluster string) {
 	}
 }
 
-// checkFlows records a failure for each flow that has moved to another pod or has a new source address.
-// The address matters because a UDP server identifies its clients by it. Such a flow is then dropped, so that it is reported only once.
+// checkFlows records a failure for each flow that has moved to another pod or has a new source address. The address matters because a UDP
+// server identifies its clients by it. checkFlows also removes such a flow from s.flows, so that it is reported only once.
 func (s *scenario) checkFlows() {
 	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
 		pod, err := f.exchange()

@@ -23,6 +23,7 @@ type apiServer struct{ run func(context.Context) error }
 
 func (s apiServer) Run(ctx context.Context) error { return s.run(ctx) }
 
+// newAPIServer prepares a server that accepts connections on listener. args are its command-line flags, from apiServerFlags.
 func newAPIServer(ctx context.Context, listener net.Listener, args []string) (apiServer, error) {
 	// Silence the warnings that the server's internal clients would log when they read deprecated objects.
 	rest.SetDefaultWarningHandler(rest.NoWarnings{})
@@ -36,7 +37,7 @@ func newAPIServer(ctx context.Context, listener net.Listener, args []string) (ap
 	}
 	opts.SecureServing.Listener = listener
 	opts.SecureServing.BindPort = listener.Addr().(*net.TCPAddr).Port
-	if err := opts.GenericServerRunOptions.ComponentGlobalsRegistry.Set(); err != nil {
+	if err := opts.GenericServerRunOptions.ComponentGlobalsRegistry.Set(); err != nil { // applies the feature gates and the emulated version
 		return apiServer{}, err
 	}
 	completed, err := opts.Complete(ctx)
@@ -65,7 +66,7 @@ func apiServerFlags(keys pki, etcd, serviceRanges string) []string {
 		"--kubelet-preferred-address-types=InternalIP",
 		"--authorization-mode=RBAC",
 		"--service-cluster-ip-range=" + serviceRanges,
-		"--endpoint-reconciler-type=none",
+		"--endpoint-reconciler-type=none", // the Service "kubernetes" gets no endpoint, because 127.0.0.1 would be invalid there
 		"--allow-privileged=true",
 		"--profiling=false",
 	}

@@ -104,7 +104,7 @@ type serveConfig struct{ dir, url, kubeconfig, etcd string }
 
 // serve runs the API server, the controllers and optionally the pods until ctx is canceled. The pods stop first, and the API server last.
 func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys pki, cfg serveConfig) error {
-	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
+	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx)) // outlives ctx, so that the API server stops last
 	defer stopAPI()
 	server, err := newAPIServer(apiCtx, listener, apiServerFlags(keys, cfg.etcd, flags.serviceRanges()))
 	if err != nil {
@@ -118,6 +118,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	}()
 
 	group, groupCtx := errgroup.WithContext(ctx)
+	// If the API server ends by itself, stop everything else too.
 	group.Go(func() error {
 		select {
 		case err := <-apiDone:
@@ -128,7 +129,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 		}
 	})
 	group.Go(func() error { return startControllersAndPods(groupCtx, group, flags, keys, cfg) })
-	if err := group.Wait(); ctx.Err() == nil {
+	if err := group.Wait(); ctx.Err() == nil { // errors during a requested shutdown are ignored
 		return err
 	}
 	return nil
@@ -194,7 +195,7 @@ func adminClient(kubeconfig string) (kubernetes.Interface, *rest.Config, error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	cfg.QPS = -1
+	cfg.QPS = -1 // a negative value turns the limit off
 	client, err := kubernetes.NewForConfig(cfg)
 	return client, cfg, err
 }
@@ -217,8 +218,8 @@ func dataDir(flags clusterFlags) (dir string, cleanup func(context.Context) erro
 	return dir, cleanup, os.MkdirAll(dir, 0o755)
 }
 
-// listen opens the API server's socket. It is called early, so that no other process can take a free port between its choice and its
-// use. It saves the port in dir, so that the next start reuses it.
+// listen opens the API server's socket. It is opened long before the API server starts, so that no other process can take the port in the
+// meantime. With port 0, it reuses the port that an earlier start has saved in dir, or else takes a free one.
 func listen(dir string, port int) (net.Listener, error) {
 	portFile := filepath.Join(dir, "port")
 	if port == 0 {

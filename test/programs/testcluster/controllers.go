@@ -31,9 +31,9 @@ import (
 )
 
 const (
-	workers              = 5
-	maxEndpointsPerSlice = 100 // kube-controller-manager's default, so that large Services have several slices
-	discoveryPeriod      = 10 * time.Second
+	workers              = 5                // the number of goroutines of a controller
+	maxEndpointsPerSlice = 100              // kube-controller-manager's default, so that large Services have several slices
+	discoveryPeriod      = 10 * time.Second // how often the garbage collector looks for new kinds of resources
 )
 
 // controllers replaces kube-controller-manager in the test cluster. It runs a selection of the unmodified Kubernetes controllers,
@@ -42,8 +42,8 @@ type controllers struct {
 	client            kubernetes.Interface
 	typedInformers    informers.SharedInformerFactory
 	metadataInformers metadatainformer.SharedInformerFactory
-	started           chan struct{} // closed when informers run; the garbage collector waits for it
-	loops             []func(context.Context)
+	started           chan struct{}           // closed when informers run; the garbage collector waits for it
+	loops             []func(context.Context) // the controllers' main loops, which Run starts
 }
 
 func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controllers, error) {
@@ -57,7 +57,7 @@ func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controlle
 	}
 	c := &controllers{
 		client:            client,
-		typedInformers:    informers.NewSharedInformerFactory(client, 0),
+		typedInformers:    informers.NewSharedInformerFactory(client, 0), // 0 turns periodic resyncs off
 		metadataInformers: metadatainformer.NewSharedInformerFactory(metadataClient, 0),
 		started:           make(chan struct{}),
 	}
@@ -109,6 +109,7 @@ func (c *controllers) addLoop(loop func(context.Context)) { c.loops = append(c.l
 
 func (c *controllers) addEndpointSlice(ctx context.Context) {
 	core := c.typedInformers.Core().V1()
+	// The last argument is the period for batching updates. With 0, each change is published at once.
 	ctrl := endpointslice.NewController(ctx, core.Pods(), core.Services(), core.Nodes(),
 		c.typedInformers.Discovery().V1().EndpointSlices(), maxEndpointsPerSlice, c.client, 0)
 	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
@@ -131,6 +132,7 @@ func (c *controllers) addDeployment(ctx context.Context) error {
 }
 
 func (c *controllers) addNamespace(ctx context.Context, metadataClient metadata.Interface) {
+	// The five minutes are the controller's resync period.
 	ctrl := namespace.NewNamespaceController(ctx, c.client, metadataClient, c.client.Discovery().ServerPreferredNamespacedResources,
 		c.typedInformers.Core().V1().Namespaces(), 5*time.Minute, corev1.FinalizerKubernetes)
 	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
@@ -143,7 +145,7 @@ func (c *controllers) addServiceAccounts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, 1) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, 1) }) // one worker
 	return nil
 }
 
@@ -174,6 +176,7 @@ func (c *controllers) addTokens(ctx context.Context, keys pki) error {
 
 func (c *controllers) addGarbageCollector(ctx context.Context, metadataClient metadata.Interface) error {
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.client.Discovery()))
+	// The empty map means that the garbage collector ignores no kind of resource.
 	ctrl, err := garbagecollector.NewGarbageCollector(ctx, c.client, metadataClient, mapper, map[schema.GroupResource]struct{}{},
 		informerfactory.NewInformerFactory(c.typedInformers, c.metadataInformers), c.started)
 	if err != nil {

@@ -54,7 +54,7 @@ func (p pki) create() error {
 	server := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: "kube-apiserver"},
 		DNSNames:    []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv4(10, 96, 0, 1)},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv4(10, 96, 0, 1)}, // 10.96.0.1 is the ClusterIP of the Service "kubernetes"
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	if err := ca.issue(server, p.serverCert, p.serverKey); err != nil {
@@ -76,6 +76,7 @@ func (p pki) create() error {
 	return writePEM(p.caCert, "CERTIFICATE", ca.cert.Raw)
 }
 
+// adminTemplate returns the template of a client certificate with all permissions, which the group system:masters grants.
 func adminTemplate(name string) *x509.Certificate {
 	return &x509.Certificate{
 		Subject:     pkix.Name{CommonName: name, Organization: []string{"system:masters"}},
@@ -134,7 +135,7 @@ func (a authority) issue(template *x509.Certificate, certPath, keyPath string) e
 func setSerialAndValidity(c *x509.Certificate) (err error) {
 	c.NotBefore = time.Now().Add(-time.Hour)
 	c.NotAfter = c.NotBefore.AddDate(1, 0, 0)
-	c.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
+	c.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120)) // 120 random bits
 	return err
 }
 

@@ -46,19 +46,19 @@ func run() error {
 		return err
 	}
 	issuer := "https://" + listener.Addr().String()
-	s, err := newStore(os.Args[2:])
+	providerStore, err := newStore(os.Args[2:]) // the users, tokens and settings; the arguments are the redirect URIs
 	if err != nil {
 		return err
 	}
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	provider := exampleop.SetupServer(issuer, s, logger, false)
+	provider := exampleop.SetupServer(issuer, providerStore, logger, false)
 
 	server := &httptest.Server{
 		Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.URL.Path == "/control":
-				s.handleControl(w, r)
-			case s.currentSettings().Down:
+				providerStore.handleControl(w, r)
+			case providerStore.currentSettings().Down:
 				panic(http.ErrAbortHandler) // closes the connection
 			default:
 				provider.ServeHTTP(w, r)
@@ -75,7 +75,7 @@ func run() error {
 	if err := json.NewEncoder(os.Stdout).Encode(map[string]string{"issuer": issuer, "ca": string(ca)}); err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, os.Stdin)
+	_, err = io.Copy(io.Discard, os.Stdin) // keep serving until standard input is closed
 	return err
 }
 

@@ -74,6 +74,7 @@ func (s *store) rotateKey() (err error) {
 	return err
 }
 
+// handleControl serves /control. It updates the settings that the JSON body names, and responds with the counts.
 func (s *store) handleControl(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,12 +93,14 @@ func (s *store) currentSettings() settings {
 	return s.settings
 }
 
+// increment adds one to a field of s.counts while it holds the lock.
 func (s *store) increment(counter *int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	*counter++
 }
 
+// CreateAccessAndRefreshTokens counts a login or a refresh, and returns the tokens with the expiry from the settings.
 func (s *store) CreateAccessAndRefreshTokens(
 	ctx context.Context, request op.TokenRequest, previousRefreshToken string,
 ) (access, refresh string, expiry time.Time, err error) {
@@ -107,10 +110,11 @@ func (s *store) CreateAccessAndRefreshTokens(
 	} else {
 		s.increment(&s.counts.Refreshes)
 	}
-	// Add 900 ms, because the library rounds expires_in down to whole seconds.
+	// Add 900 ms, because the library rounds expires_in down to whole seconds. Otherwise a lifetime of 60 s would be announced as 59 s.
 	return access, refresh, time.Now().Add(time.Duration(s.currentSettings().Seconds)*time.Second + 900*time.Millisecond), err
 }
 
+// TokenRequestByRefreshToken accepts each refresh token only once, and refuses the tokens of the disabled user.
 func (s *store) TokenRequestByRefreshToken(ctx context.Context, token string) (op.RefreshTokenRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +139,7 @@ func (s *store) RevokeToken(ctx context.Context, token, user, client string) *oi
 }
 
 func (s *store) TerminateSession(ctx context.Context, user, client string) error {
-	if user != "" { // the client has sent id_token_hint
+	if user != "" { // the user is known only if the client's logout request has an id_token_hint
 		s.increment(&s.counts.Logouts)
 	}
 	return s.Storage.TerminateSession(ctx, user, client)
@@ -167,6 +171,7 @@ func (s *store) KeySet(context.Context) ([]op.Key, error) {
 	return []op.Key{publicKey{s.signingKey()}}, nil
 }
 
+// key is the private key that signs tokens. It implements op.SigningKey.
 type key struct {
 	id      string
 	private *rsa.PrivateKey
@@ -176,12 +181,14 @@ func (k key) ID() string                                { return k.id }
 func (k key) Key() any                                  { return k.private }
 func (key) SignatureAlgorithm() jose.SignatureAlgorithm { return jose.RS256 }
 
+// publicKey is the public half of a key, which clients download to verify tokens. It implements op.Key.
 type publicKey struct{ key }
 
 func (k publicKey) Key() any                         { return &k.private.PublicKey }
 func (publicKey) Algorithm() jose.SignatureAlgorithm { return jose.RS256 }
 func (publicKey) Use() string                        { return "sig" }
 
+// users is the provider's user database, with the three users "staff", "guest" and "busy".
 type users struct{}
 
 func (users) ExampleClientID() string                       { return storage.ServiceUserID }

@@ -15,9 +15,9 @@ import (
 // UpdateCertificateOrders decides for which hostnames to order ACME certificates, and stores the result in st.CertificateOrders.Sorted.
 // It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds.
 //
-// The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that
-// owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
-// otherwise take over the hostname and let its certificate expire.
+// The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that owns
+// a hostname may order its first certificate. The owner is the oldest object that serves the hostname, on any address. Renewals are not
+// restricted. Otherwise an older object could take over the hostname, and so block the renewal until the certificate expires.
 //
 // For example, an Ingress in the namespace shop serves shop.example.com. A Gateway in another namespace that later asks for the first
 // certificate of that hostname gets a warning instead.
@@ -26,7 +26,7 @@ func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	gateways := &st.placement.Gateways
 	// Orders come from Gateway listeners and from Ingress hosts. An order can conflict with an owner only if Gateways are in use.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
-	hasGateways := len(gateways.Sites) > 0 // Sites holds the addresses of each Gateway.
+	hasGateways := len(gateways.Sites) > 0 // Sites has one entry for each Gateway.
 	mayConflict := hasGateways && hasOrders
 	couldConflictInLastBuild := orders.MayConflict
 	// A changed host may give a hostname another owner, and a changed Secret may turn a first order into a renewal.
@@ -76,7 +76,7 @@ func (st *Stage) requestedOrders() []placement.ListenerOrder {
 // conflictingOwner returns the owner of the order's hostname if that owner blocks the order, and otherwise nil. routeHosts are the
 // virtual hosts in which Gateway API routes serve the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
-	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name))
+	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name)) // the Secret for the hostname's ACME certificate exists already
 	if order.Name.Wildcard() || isRenewal {
 		return nil
 	}
@@ -99,8 +99,9 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 // ownerOfHostname returns the oldest Ingress or Gateway API route that serves a hostname, or nil.
 func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey) *versions.Version {
 	var candidates []*versions.Version
-	// Only Ingresses on the addresses that are shared with Gateways count. Take the oldest one that has the hostname in a rule, or else as
-	// an alias. Both indexes list the oldest first, and Served is the version of the Ingress that is in effect.
+	// Ingresses count only if they are served on the addresses that Gateways share. Take the oldest Ingress that has the hostname in a rule.
+	// If there is none, take the oldest that has it as an alias. Both indexes list the oldest first, and Served is the version of the Ingress
+	// that is in effect.
 	if ingresses := st.Inputs.IngressesByHost[sharedHostKey(name)]; len(ingresses) > 0 {
 		candidates = append(candidates, ingresses[0].Served)
 	} else if aliases := st.Inputs.AliasClaimsByHost[sharedHostKey(name)]; len(aliases) > 0 {

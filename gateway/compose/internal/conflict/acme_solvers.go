@@ -23,8 +23,9 @@ import (
 // placeSolvers copies the solver's route to the Gateway's HTTP listeners. competingIngress keeps the solver from taking the whole
 // hostname away from the HTTPRoute.
 //
-// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses have one virtual host for it,
-// under sharedHostKey(c.name). Gateway API routes have one on each listener, under c.name.On(listener).
+// The methods below belong to nameContest, which decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses
+// share one virtual host for that name, whose key is sharedHostKey(c.name). Gateway API routes have one virtual host on each listener,
+// whose key is c.name.On(listener). c.assignment.gateways lists the ports and listeners of all Gateways.
 
 const (
 	challengePort = 80
@@ -41,7 +42,7 @@ func (c *nameContest) pathsOf(ingressEntry *core.Entry) *claim.Host {
 
 // placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
 func (c *nameContest) placeSolvers() {
-	last := c.solverHosts[c.name]
+	last := c.solverHosts[c.name] // by listener, the virtual hosts to which the previous build has added solvers
 	next := c.hostsWithSolvers(last)
 	delete(c.solverHosts, c.name)
 	if next != nil {
@@ -89,14 +90,15 @@ func (c *nameContest) mayReceiveChallenges(port *model.Port) bool {
 	return port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 }
 
-// listenerOn returns the listener that serves the hostname on a port, or "". It uses a temporary contest, so no problems are recorded.
+// listenerOn returns the listener that serves the hostname on a port, or "". chooseListener records conflicts in its receiver, so it is
+// called on a temporary nameContest, which is then discarded.
 func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).chooseListener(port)
 	return id
 }
 
-// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. If the result equals
-// last, it returns last.
+// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. last is the result from the
+// previous build. If nothing has changed, withSolvers returns that same pointer, so that the caller can compare pointers.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
 	if listenerHost := c.gatewayRoutes.Hosts[c.name.On(id)]; listenerHost != nil {
@@ -123,16 +125,16 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 // solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
 // nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
 func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.Route {
-	rewrites := func(f model.Inline) bool {
+	rewrites := func(f model.Inline) bool { // an Inline is a route's path rewrite or its redirect to HTTPS
 		_, isRewrite := f.(model.RewritePath)
 		return isRewrite
 	}
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
-		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
-		// because the dot may be escaped.
+		// The annotation use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after
+		// "/.well-known", because the regex may have escaped that dot.
 		matchesAsRegex := r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
 		samePath := r.Match.Path.Value == path || matchesAsRegex
-		if !samePath || versions.KeyOfSource(r.Source) != ingressEntry.Served.Key() {
+		if !samePath || versions.KeyOfSource(r.Source) != ingressEntry.Served.Key() { // another path, or the route of another Ingress
 			continue
 		}
 		// A route is withdrawn if only the last good version of the Ingress still has it.
@@ -167,6 +169,7 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	assignment := &c.assignment
 	namespaces := map[string]bool{}
 	gateway := assignment.listenerOwners[id].gateway
+	// Look at the listener id itself, and at the TLS listeners of the same Gateway.
 	for _, port := range assignment.gateways.Ports {
 		other := c.listenerOn(port)
 		isTLSOfSameGateway := port.Scheme != model.HTTP && assignment.listenerOwners[other].gateway == gateway
@@ -176,8 +179,8 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 		routes, host := c.servingRoutes(other)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
-			// A policy may delegate only some paths of a host to a namespace, such as /shop. If these do not include the challenge path,
-			// the host is in ACMEDeniedHosts.
+			// The route's namespace qualifies too, with one exception. A policy may delegate only some paths of the host to that namespace, such as
+			// /shop. If these paths do not include the challenge path, ACMEDeniedHosts lists the host.
 			if !slices.Contains(route.ACMEDeniedHosts, host.On(other)) {
 				namespaces[route.Meta.Namespace] = true
 			}
@@ -196,6 +199,8 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 			}
 			return routes, host
 		}
+		// The listener has no HTTP routes for this pattern, but it may have a TLSRoute. For TLSRoutes, the catch-all pattern is "*"
+		// (AnyServerName) instead of "".
 		slot := l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}
 		if tlsRoute := c.assignment.tlsRoutes[slot]; tlsRoute != nil {
 			return []*versions.Version{tlsRoute.Served}, host
@@ -204,21 +209,22 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 	return nil, model.AnyHost
 }
 
-// competingIngress returns the Ingress that competes with a listener for the hostname. Normally that is oldest, the oldest Ingress for
-// the hostname. But a permitted solver does not compete, because its path has been copied to the listener. If only such solvers are
-// left, competingIngress reserves the hostname for the listener, and returns nil.
+// competingIngress returns the Ingress that competes with the listener id for the hostname. Normally that is oldest, the oldest Ingress for
+// the hostname. But a permitted solver does not compete, because its path has been copied to the listener. If all Ingresses for the
+// hostname are permitted solvers, competingIngress reserves the hostname for the listener, and returns nil.
 //
-// A solver must not help the listener to win either. Suppose that an Ingress serves *.example.com. A solver for shop.example.com
-// "displaces" it, because an exact host wins over a wildcard. If we just ignored the solver, no Ingress would seem to want the hostname.
+// A solver must not help the listener to win either. Suppose that an Ingress for *.example.com serves shop.example.com. A solver for
+// exactly shop.example.com then "displaces" that Ingress, because an exact host wins over a wildcard. If we just ignored the solver, no
+// Ingress would seem to want the hostname. So the displaced Ingress competes in the solver's place.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest
 	}
 	routes, routePattern := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
-	// In these three cases, the listener would not serve the hostname even if there were no solver.
+	// In the next three cases, the listener would not serve the hostname even if there were no solver, so the normal result applies.
 	if routes == nil {
-		return oldest
+		return oldest // The listener has no route for the hostname.
 	}
 	if routePattern != c.name && displaced != nil {
 		return oldest // The routes match only by a wildcard, so the displaced Ingress takes precedence.
@@ -234,13 +240,15 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
-		// The route takes the requests of an alias. Record that, so that BlockCheckBypasses can check that no access control is bypassed.
+		// The route is older, so it takes the requests for the hostname. If the displaced Ingress has served them through an alias, record the
+		// conflict. BlockCheckBypasses later uses that record to make sure that no request bypasses the Ingress's access control.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
 				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),
 			})
 		}
 	}
+	// The oldest Ingress that is not a permitted solver competes. If there is none, the listener gets the hostname.
 	permittedNamespaces := c.solverNamespaces(id)
 	for _, ingressEntry := range ingressesOldestFirst {
 		isPermittedSolver := permittedNamespaces[ingressEntry.Served.Meta.Namespace] && !c.hasNonSolverPaths(ingressEntry)
@@ -254,6 +262,7 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	return nil
 }
 
+// hasNonSolverPaths reports whether an Ingress serves more than ACME challenges on the hostname. Its default backend (Fallback) counts too.
 func (c *nameContest) hasNonSolverPaths(ingressEntry *core.Entry) bool {
 	host := c.pathsOf(ingressEntry)
 	return host.Fallback != nil || slices.ContainsFunc(host.Paths, func(p claim.Path) bool { return !urlmatch.IsACMESolver(p) })

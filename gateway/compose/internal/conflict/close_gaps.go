@@ -38,14 +38,14 @@ type gapCheckResult struct {
 // BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and
 // rejects the requests that would bypass a check.
 func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
-	state := &st.Gaps
+	state := &st.Gaps // what the earlier steps have recorded: the conflicts, and the hosts that are suspected of having gaps
 	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0
 	if !state.Changed && !hostsChanged {
 		return
 	}
 	state.Changed = false
 	hostsToCheck := st.hostsThatMayHaveGaps()
-	// Restore the hosts that no longer need checking.
+	// If a host needs no more checking or is gone, drop its cached result, and put the plain host (or nil) back into the model.
 	for key := range st.gapCheckResults {
 		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
 			delete(st.gapCheckResults, key)
@@ -63,8 +63,8 @@ func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
 // hostsThatMayHaveGaps returns the hosts to check, each with the hostname conflicts through which it gets another host's requests.
 func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 	conflictsByHost := map[model.HostKey][]core.HostConflict{}
-	// Earlier stages have listed as suspects the hosts that can have a gap without any such conflict, for example because a public rule
-	// and a protected rule have the same path.
+	// Some hosts can have a gap without any hostname conflict, for example because a public rule and a protected rule have the same path.
+	// Earlier stages have listed these hosts as Suspects.
 	for key := range st.Gaps.Suspects {
 		conflictsByHost[key] = nil
 	}
@@ -153,7 +153,8 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 			cmp.Compare(x.LosingObject.String(), y.LosingObject.String()))
 	})
 	key := host.Key()
-	// List every host that the result depends on. The unserved protected paths are stored in the form of a host too.
+	// List every host that the result depends on. UnservedProtectedPaths is a model.Host too. It holds the protected Ingress paths that are
+	// not served, for example because an older Ingress has the same path.
 	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
 	next := &gapCheckResult{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
@@ -189,8 +190,8 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
 	all := st.hiddenIngressPaths(host)
 	all = append(all, st.hiddenByWithdrawnRules(host, served)...)
-	// A protected Gateway API rule may have the same match as an earlier rule. The Gateway API gives the requests to the earlier rule,
-	// which is therefore the rightful winner, and may keep them.
+	// A protected Gateway API rule may have the same match as an earlier rule. The Gateway API gives the requests to the earlier rule, so that
+	// rule may keep them (ByRightfulWinner). Duplicates returns the indexes of such protected rules.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
@@ -207,8 +208,8 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 	return append(all, st.hiddenTraefikPrefixes(host, allHostnames)...)
 }
 
-// hiddenIngressPaths lists the protected paths of Ingresses that are not served, because their regex is invalid or because an older
-// Ingress has the same path. Each gets an entry of its own, because several may have the same path.
+// hiddenIngressPaths lists the protected paths of Ingresses that are not served, because their regex is invalid or because an older Ingress
+// has the same path. Each rule gets its own entry in the result, because several rules may have the same path.
 func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) {
 	unserved := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
 	rules := protection.RulesOf(host.Key(), unserved.Routes)
@@ -233,7 +234,8 @@ func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Ru
 	}
 	rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
 	for _, wider := range st.widerHosts(host.Key()) {
-		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only the first host with rules is tried.
+		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, it stays in the first host that has rules, so stop as
+		// soon as there are any.
 		if host.Listener == "" && len(rules) > 0 {
 			break
 		}
@@ -246,8 +248,8 @@ func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Ru
 	return []protection.Hidden{{Rules: rules, Why: protection.ByWithdrawn}}
 }
 
-// hiddenTraefikPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
-// non-empty name limits the result to that hostname.
+// hiddenTraefikPrefixes is for routes that were migrated from Traefik. There, the prefix /admin also matches /admin.php, so its checks
+// protected more paths than they do in headgate. The result lists these additional paths. A non-empty name limits it to that hostname.
 func (st *Stage) hiddenTraefikPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
 	for _, r := range host.Routes {
 		if st.OldGatewayProtectedMorePaths(r) {
@@ -275,7 +277,8 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	} else if winnerVerifiesClients {
 		hidden.Why = protection.ByRightfulWinner // It admits only clients with a certificate, so it may keep the requests.
 	}
-	// A required client certificate counts as a check of each of the loser's rules. Checks is a string that is used to compare routes.
+	// If the loser's listener requires a client certificate, that counts as a check of each of its rules. Checks is a fingerprint of a rule's
+	// access control, so appending any text makes it differ from that of a rule without this check.
 	if loserVerifiesClients {
 		for i := range hidden.Rules {
 			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
@@ -295,9 +298,12 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	return hidden
 }
 
-// widerHostsOfLoser returns further hosts whose rules the winner hides. For example, an invalid edit removes shop.example.com from an
-// Ingress, but its last good version still wins that hostname against a listener. Without it, the listener would get the requests, and
-// some would fall through to its host *.example.com. For all other kinds of conflict, the result is nil.
+// widerHostsOfLoser returns further hosts whose rules the winner hides. There are some only if the winner keeps the hostname through a last
+// good version, and the loser is on a Gateway listener.
+//
+// For example, an invalid edit removes shop.example.com from an Ingress, but the Ingress's last good version still wins that hostname
+// against a listener. If the edit had taken effect, the listener would get the requests, and some would fall through to its host
+// *.example.com.
 func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 	if !conflict.WonByLastGoodVersion || conflict.Loser.Listener == "" {
 		return nil
@@ -305,8 +311,8 @@ func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 	return st.widerHosts(conflict.Loser)
 }
 
-// withClosings returns a copy of the host in which the affected routes reject all requests (FullyClosed) or some requests (Closings). It
-// returns the host itself if there is nothing to reject.
+// withClosings returns a copy of the host that enforces the findings. A route in findings.FullyClosed rejects all its requests, and a route
+// in findings.Closings rejects some of them. If there is nothing to reject, it returns the host itself.
 func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
 	if len(findings.Closings)+len(findings.FullyClosed) == 0 {
 		return host
@@ -325,8 +331,8 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 			closed.Routes[i].Closings = findings.Closings[r]
 		}
 	}
-	// The proxy stores a host of Ingresses as one entry of at most HostBytes, whereas a listener's host can be split. If the lists of
-	// requests to reject make the entry too large, let those routes reject all requests instead.
+	// The proxy stores a host of Ingresses as one entry of at most HostBytes. (A listener's host can be split into several entries.) If the
+	// closings make the entry too large, let their routes reject all requests instead, and build the host again.
 	if len(findings.Closings) > 0 && host.Listener == "" && routing.EncodedSizeOfRoutes(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
 			findings.FullyClosed[r] = closings[0].For // For is the object that the closing protects.
@@ -361,8 +367,8 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		reason, message := describeGap(name, gap)
 		for _, v := range objects {
 			gapProblem := v.Problem(v.Object.RulesField(), reason, message)
-			// The admission webhook rejects objects with errors. It must accept them if the gap is only reported, or if it arises only
-			// from the way in which Traefik matched prefixes.
+			// The admission webhook rejects objects with errors. It must accept the objects if the gap is only reported, or if the gap arises only
+			// from the way in which Traefik matched prefixes (ByWholeSegments). So make those problems warnings.
 			if !gap.Closed || gap.Why == protection.ByWholeSegments {
 				gapProblem = gapProblem.AsWarning()
 			}

@@ -22,12 +22,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides who serves a hostname that several objects ask for on the same port. The objects are Ingresses and Gateway API
-// routes, such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener).
-// The key of an Ingress's host has no listener.
+// This file decides who serves a hostname that several objects ask for on the same port. The objects are Ingresses and Gateway API routes,
+// such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener). The key of an
+// Ingress's host has no listener.
+//
+// A core.Entry holds the versions of one object. Parsed and Newest are its newest version, without and with its policies attached. Served
+// is the version in effect, which is the last good version if the newest one is invalid.
 
-// maxWarnedRules limits the warnings when an Ingress wins a hostname. A route is warned only if it has one of the losing host's first
-// 16 rules, or is the oldest route.
+// maxWarnedRules limits the warnings when an Ingress wins a hostname. The oldest route of the losing host always gets a warning. Any other
+// route gets one only if it has a rule among the host's first maxWarnedRules rules.
 const maxWarnedRules = 16
 
 // hostNameAssignment tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
@@ -94,7 +97,7 @@ func (st *Stage) UpdateListeners() {
 	if assignment.reservations == nil {
 		assignment.reservations = map[model.HostName][]reservation{}
 	}
-	for _, port := range cmp.Or(assignment.gateways, &model.Gateways{}).Ports {
+	for _, port := range cmp.Or(assignment.gateways, &model.Gateways{}).Ports { // gateways is nil if there is no Gateway
 		namespaces := map[string]bool{}
 		for _, id := range port.Listeners {
 			namespaces[owners[id].gateway.Namespace] = true
@@ -118,7 +121,7 @@ func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 	assignment := &st.assignment
-	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
+	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver, which responds to an HTTP-01 challenge.
 	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
 	if len(assignment.contestedPorts) == 0 && !hasSolvers && !assignment.stale {
 		return
@@ -147,7 +150,8 @@ func (st *Stage) hostsAffectedBy(changedHosts []model.HostKey) []model.HostKey {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
 		}
 	}
-	// The wildcard of an Ingress (which has no listener) can compete for any hostname of a route, so revisit them all.
+	// A wildcard host of Ingresses, whose key has no listener, can compete for the hostname of any route. So if such a host has changed,
+	// revisit all hostnames of routes.
 	isIngressWildcard := func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }
 	if assignment.stale || slices.ContainsFunc(hostsToAssign, isIngressWildcard) {
 		hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.gatewayRoutes.Hosts))
@@ -194,7 +198,7 @@ func (st *Stage) assignHostName(name model.HostName) {
 // assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
 // delegation policy, which restricts who may use a hostname, denies it to the Ingress.
 func (c *nameContest) assignOnPort(port *model.Port) {
-	listener, mustReserve := c.chooseListener(port)
+	listener, mustReserve := c.chooseListener(port) // mustReserve means that the proxy would choose another listener by default
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
 		// An Ingress that only responds to ACME challenges does not compete. If there is no other Ingress, competingIngress itself
@@ -208,7 +212,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		return // The proxy chooses this listener by default.
 	}
 	route := c.oldestRoute(listener)
-	if route == nil {
+	if route == nil { // No route names this hostname, so there is nothing to reserve it for.
 		return
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
@@ -219,7 +223,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 			c.recordIngressWin(port, listener, ingress, ingressHostName)
 			return
 		}
-		if ingressHostName == c.name { // It is no conflict if a wildcard Ingress loses one hostname to a route that names it.
+		if ingressHostName == c.name { // If a wildcard Ingress loses one hostname to a route that names it exactly, that is no conflict.
 			c.recordRouteWin(port, listener, route, ingress, denialReason)
 		}
 	}
@@ -287,7 +291,8 @@ func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict c
 	return winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created)
 }
 
-// oldestRemaining returns the oldest object of a host whose newest version still has that host, or nil.
+// oldestRemaining looks at the objects that contribute to a host. It returns the oldest one whose newest version still has that host, or
+// nil.
 func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	var entries []*core.Entry
 	if key.Listener == "" {
@@ -304,8 +309,8 @@ func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	return slices.MinFunc(entries, core.CompareAge)
 }
 
-// warnOfPassthrough warns on both objects if a TLSRoute has won the hostname of an Ingress with access control. The proxy cannot see
-// the requests inside TLS, so it cannot reject just the protected ones.
+// warnOfPassthrough warns on both objects if a TLSRoute has won the hostname of an Ingress with access control. The proxy cannot see the
+// requests inside TLS, so it cannot reject just the protected ones. The Ingress's access control is then not enforced.
 func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	route := c.tlsRoute(id)
 	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
@@ -339,7 +344,7 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 // the hostname.
 func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, mustReserve bool) {
 	var seenNamespaces []string
-	var winnerCreated time.Time
+	var winnerCreated time.Time // the age that a route must beat to take the hostname from winner
 	owners := c.assignment.listenerOwners
 	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
@@ -359,7 +364,8 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			continue
 		}
 		currentOwner := owners[winner]
-		// Nothing is taken from the route if its own namespace has added the more specific listener, or if it is the oldest route there too.
+		// The route has no competitor in two cases: its own namespace has added the more specific listener, or the same route is also the oldest
+		// one on that listener.
 		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
 			continue
 		}
@@ -400,6 +406,7 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 
 // tlsRoute returns the TLSRoute on the listener that names exactly this hostname, or nil.
 func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
+	// For TLSRoutes, the catch-all hostname is "*" (AnyServerName) instead of "".
 	if e := c.assignment.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
 		return e.Served
 	}
@@ -449,7 +456,7 @@ func (n *hostNameAssignment) withReservations() *model.Gateways {
 		if len(list) == 0 {
 			continue
 		}
-		// The listeners' own hostnames may take MaxPortNameBytes, which is half of a record. Reservations get all the rest.
+		// A record has room for twice MaxPortNameBytes. The listeners' own hostnames go in first, and the reservations get the rest.
 		bytesLeft := 2 * placement.MaxPortNameBytes
 		for name, id := range port.Listeners {
 			bytesLeft -= placement.NameBytes(name, id)

@@ -27,7 +27,8 @@ type Stage struct {
 	assignment hostNameAssignment
 	// solverHosts holds copies of listeners' hosts with routes for ACME challenges added. While a copy exists, it replaces the original.
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host
-	// gapCheckResults caches each host as it is after the requests that would bypass a losing route's access control were made to fail closed.
+	// gapCheckResults caches the result of the check for gaps, by host. A gap is a set of requests that would bypass the access control of a
+	// losing route, such as /admin in the example above. The cached host makes these requests fail closed.
 	gapCheckResults map[model.HostKey]*gapCheckResult
 	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
@@ -35,13 +36,13 @@ type Stage struct {
 
 // New returns the stage as it is before the first build.
 func New(
-	state *core.State, policies *attach.Stage, ingresses *ingresshost.Stage, rules *rulehost.Stage, listeners *placement.Stage,
+	state *core.State, policies *attach.Stage, ingresses *ingresshost.Stage, gatewayRoutes *rulehost.Stage, listeners *placement.Stage,
 ) *Stage {
 	return &Stage{
 		State:           state,
 		policies:        policies,
 		ingresses:       ingresses,
-		gatewayRoutes:   rules,
+		gatewayRoutes:   gatewayRoutes,
 		placement:       listeners,
 		solverHosts:     map[model.HostName]map[model.ListenerID]*model.Host{},
 		gapCheckResults: map[model.HostKey]*gapCheckResult{},

@@ -9,13 +9,14 @@ local clock, gethook, getinfo, sethook = os.clock, debug.gethook, debug.getinfo,
 
 local _M = {}
 
--- The budget is a million instructions. CPU time is limited too, because a single instruction may copy a long string.
+-- The budget is a million instructions: the hook fires every 1,000 instructions, and may fire 1,000 times. CPU time is limited too, because
+-- a single instruction may copy a long string.
 local TICK_INSTRUCTIONS = 1000
 local MAX_TICKS = 1000
 local MAX_SECONDS = 0.1
 
---- The chunk name of a plugin begins with this character, and the names of headgate's own files begin with "@". This identifies a
--- plugin's stack frames.
+--- Lua names each loaded piece of code with a "chunk name", which getinfo reports as `source`. A plugin's chunk name begins with this
+-- character, and those of headgate's own files begin with "@". That identifies a plugin's stack frames.
 _M.PLUGIN_CHUNK_PREFIX = "="
 
 local Stop = {} -- the metatable of errors that plugins cannot catch
@@ -65,6 +66,7 @@ local function is_uncatchable(err)
     return type(err) == "string" and err:find("stack overflow", 1, true)
 end
 
+-- Pass on the results of a pcall, unless they hold an error that a plugin must not catch.
 local function rethrow_uncatchable(ok, ...)
     local err = ...
     if not ok and is_uncatchable(err) then
@@ -96,8 +98,8 @@ end
 
 --- Call a function that may yield, such as an HTTP call. The worker serves other requests during the wait, which has two consequences:
 --   - The debug hook applies to the whole worker, so it must be removed, or it would count the instructions of those requests.
---   - The plugin may have saved this request's API object in a variable, and could use it from another request. The object works only
---     while state.hook names the running plugin function, such as "access". So that name is cleared.
+--   - The plugin may have saved this request's API object in a variable, and could use it from another request. That object works only
+--     while state.hook names the running plugin function, such as "access". So state.hook is cleared during the wait.
 -- @tparam table state the plugin's state for this request
 -- @return the first two results of f
 function _M.wait(state, f, ...)

@@ -1,7 +1,7 @@
 --- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
 --
 -- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log.
--- If a hook fails, the request must_fail too, unless the plugin is optional.
+-- If a hook fails, the request fails too, unless the plugin is optional.
 --
 -- A route has a list of entries. Each `entry` stands for one plugin in one policy, and lasts for many requests. A `state` belongs to
 -- one entry and one request. `r` is that request; plugins get only a restricted view of it (view.lua).
@@ -20,8 +20,9 @@ local NO_ERROR_PAGE = {
     [499] = true,
 }
 
---- Prepare the settings that a policy gives to a plugin (plugins.Use in Go). `endpoints` are the URLs that the plugin may call.
--- `claims` caches the plugin's private copies of clients' identity claims.
+--- Prepare the settings that a policy gives to a plugin. `pushed` is what the daemon has sent (plugins.Use in Go). In the result,
+-- `endpoints` has the URLs that the plugin may call. `claims` caches the plugin's private copies of clients' identity claims. Its keys are
+-- weak, so that the garbage collector can remove the entries.
 local function build_settings(pushed)
     local endpoints = {}
     for _, endpoint in ipairs(pushed.endpoints) do
@@ -35,7 +36,7 @@ end
 
 -- Send the response that a plugin has asked for. Return true, which stops the remaining plugins.
 local function send_response(r, response)
-    r.response.edit(response) -- applies the header edits, which are in the array part of the table
+    r.response.edit(response) -- applies the plugin's header edits, which are stored in response[1], response[2] and so on
     -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
     if not response.body and response.status >= 400 and not NO_ERROR_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
@@ -67,7 +68,8 @@ end
 function _M.new(pdk)
     local ngx = ngx
     local view_mt = view.metatable(pdk)
-    -- The daemon pushes each plugin's code and settings to nginx. These caches look them up by name and configuration version (r.stamp).
+    -- The daemon pushes each plugin's code and settings to nginx. pdk.setting(prepare) returns a cache of such pushed values, which it
+    -- passes through `prepare`. A lookup takes the value's name and the configuration version (r.stamp).
     local code_cache = pdk.setting(code.load)
     local settings_cache = pdk.setting(build_settings)
     local hooks = {}
@@ -86,7 +88,7 @@ function _M.new(pdk)
         entry.store = pdk.store("plugins", entry.policy) -- a key-value store that all workers share
     end
 
-    -- `tick` runs once a second, and starts the plugins' periodic background tasks.
+    -- Each worker calls the hook `tick` once a second. It starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
     --- Return a plugin's state for this request. The state is saved in the request only if a later phase will need it.
@@ -95,7 +97,8 @@ function _M.new(pdk)
         if not state then
             state = {
                 r = r, entry = entry, settings = entry.settings or load_entry(entry, r), hook = false,
-                -- Plugins do not run for `headgate explain`, or for a request that matches the policy's `except` list.
+                -- Plugins do not run in the dry run of `headgate explain` (r.explaining), or for a request that matches the policy's
+                -- `except` list (r:exempt).
                 disabled = r.explaining or r:exempt(entry) or false,
             }
             if entry.runs_after_access then
@@ -149,7 +152,8 @@ function _M.new(pdk)
             return r:answer(500, "plugin-failed") -- sends the route's error page
         elseif state.answer then -- the plugin has asked to send its own response
             return send_response(r, state.answer)
-        elseif entry.has_hook.body and not state.disabled then -- its body hook needs the whole, uncompressed response
+        elseif entry.has_hook.body and not state.disabled then
+            -- The body hook needs the whole, uncompressed response. Save Accept-Encoding, so that hooks.header can restore it.
             r.plugin_accept_encoding = r.plugin_accept_encoding or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
@@ -178,7 +182,8 @@ function _M.new(pdk)
     end
 
     -- Pass one chunk of the response through a plugin. ngx.arg holds the chunk and the flag for the last chunk.
-    -- If the plugin must_fail, it is too late for an error status. Returning true, for this and every later chunk, aborts the response.
+    -- If the plugin fails, it is too late for an error status. The function then returns true for this chunk and for every later one, which
+    -- aborts the response.
     local function run_body(entry, r)
         local state = state_of(entry, r)
         if state.body_aborted or not state.edits_body then
@@ -234,8 +239,8 @@ function _M.new(pdk)
 
     function hooks.header(chains, r)
         -- run_access may have removed Accept-Encoding. Restore it, so that the gateway can compress the response for the client.
-        -- On a route with a cache, it must stay removed: nginx would store the uncompressed response as the variant for, say, gzip,
-        -- or would send the header to the backend after all.
+        -- On a route with a cache (r.cache), the header must stay removed. Otherwise nginx would store the uncompressed response as the
+        -- variant for, say, gzip, or would send the header to the backend after all.
         if r.plugin_accept_encoding and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end

@@ -1,6 +1,6 @@
 --- Parses and matches IP addresses and CIDR networks. Lua plugins use it through their global `net`.
 -- Addresses are binary strings. unmap_ipv4 shortens the 16 bytes of ::ffff:a.b.c.d to 4 bytes, and leaves other addresses unchanged.
--- Parentheses around a returned call avoid a tail call, which hinders LuaJIT's compiler.
+-- A return value in parentheses, as in `return (f())`, avoids a tail call, which would hinder LuaJIT's compiler.
 local bit = require "bit"
 local budget = require "headgate.filter.plugins.budget"
 local ffi = require "ffi"
@@ -35,7 +35,7 @@ local function parse_ip(text)
     return nil
 end
 
---- @treturn string|nil the bytes of an address, 4 for IPv4 however it is written; nil if invalid
+--- @treturn string|nil the 4 or 16 bytes of an address, or nil if it is invalid. ::ffff:192.0.2.1 gives the 4 bytes of 192.0.2.1.
 function _M.parse_address(text)
     local address = parse_ip(text)
     return address and unmap_ipv4(address)
@@ -55,7 +55,7 @@ function _M.parse_network(text)
     end
     local bits = #address * 8
     if slash then
-        bits = tonumber(text:match("^/(%d+)$", slash))
+        bits = tonumber(text:match("^/(%d+)$", slash)) -- the match starts at the slash
     end
     if not bits or bits > #address * 8 then
         return nil
@@ -82,7 +82,7 @@ local cache, count = {}, 0
 local function parse_and_cache(text)
     local address, bits = _M.parse_network(text)
     if not address then
-        -- This raises an error at the plugin's line.
+        -- budget.blame raises an error that points to the calling line in the plugin's code.
         budget.blame("net.contains takes networks such as 192.0.2.0/24; one is not valid")
     end
     if count == MAX_CACHED then

@@ -4,7 +4,7 @@
 -- A `scope` is a block of that program, such as a location or an `if`. program.paths is the block that holds the directives for the
 -- Ingress's own paths. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the block that it ended up in.
 local match_client_ip = require("headgate.filter.snippet.variables").match_client_ip
-local original_headers = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims" -- gives access to request headers that the proxy has removed
 local rate = require "headgate.pdk.rate"
 
 local concat, max, min = table.concat, math.max, math.min
@@ -45,9 +45,9 @@ function _M.check(conf, r)
         end
     end
     local paths = conf.program.paths
-    local auth = r.route.steps.auth
+    local auth = r.route.steps.auth -- the settings of the route's authentication filter, or nil
     local list = _M.list_for_method(r, paths) or paths.access
-    -- With the annotation "satisfy: any", a client needs either an allowed IP or valid credentials. So this list rejects nobody.
+    -- With the annotation "satisfy: any" (auth.any), a client needs either an allowed IP or valid credentials. So this list rejects nobody.
     -- It only tells the authentication filter, which runs later, whether the client may skip it.
     if list and auth and auth.any then
         r.address_allowed = match_client_ip(r, list) == "allow"
@@ -76,7 +76,8 @@ function _M.limits(pdk)
             return false
         end
         local value = limit.key(r) or "" -- the value to count by, such as the client IP
-        -- A rule may count by $http_x_api_key although the proxy has removed that header. Then use the header that the client sent.
+        -- A rule may count by $http_x_api_key although the proxy has removed that header. r.snippet.original then has the value that the
+        -- client sent, so evaluate the key again with that value.
         if value == "" and r.snippet.original then
             value = original_headers.call(r, limit.key)
         end
@@ -96,6 +97,7 @@ function _M.limits(pdk)
     -- @treturn number|nil the seconds to delay the request; nil if it exceeds the limit
     local function count_against_rate(r, key, limit)
         local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
+        -- Create the rule's leaky bucket and its store on first use, and keep them in the rule.
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
         limit.store = limit.store or pdk.store("rates", r.route.made_by[NAMESPACE])
@@ -140,8 +142,8 @@ function _M.limits(pdk)
 
     local function limit_hook(conf, r)
         local scope = r.snippet.scope
-        -- A location's own limits apply in addition to those of program.paths. A block without limits inherits them, so one test is
-        -- enough here. A test request from `headgate explain` is never counted.
+        -- A location's own limits apply in addition to those of program.paths. A block without limits inherits those of program.paths, so
+        -- if `scope` has none, there are none at all. A dry run by `headgate explain` (r.explaining) is never counted.
         local has_limits = scope.rates or scope.inFlight
         if has_limits and not r.explaining then
             local seen_zones = {}

@@ -5,8 +5,8 @@ local scopes = require "headgate.filter.snippet.scopes"
 
 local EMPTY = {}
 
---- Report whether a block of the snippet may rewrite the path. Without the rewrite, the backend would get the wrong path, and its 200
--- could wrongly authenticate the client.
+--- Report whether a block of the snippet may rewrite the path. A skipped rewrite would send the subrequest to the wrong path of the
+-- backend, and a 200 from there could wrongly authenticate the client. `matches(subject, pattern)` evaluates a regex.
 local function may_rewrite(scope, path, matches)
     for _, action in ipairs(scope.actions or EMPTY) do
         local is_rewrite = action.verb == "rewrite" and not action.status -- with a status, it is a redirect
@@ -17,18 +17,18 @@ local function may_rewrite(scope, path, matches)
             return true
         end
     end
-    return scope.target ~= nil -- proxy_pass with a path also changes the path
+    return scope.target ~= nil -- `target` is the path in a proxy_pass, which also changes the request's path
 end
 
 --- Report whether the authentication subrequest may skip the snippet.
--- @tparam table conf the snippet of the authentication server's route. conf.restricts means that it can reject requests, and
--- conf.everywhere that it can do so outside of a location block.
+-- @tparam table conf the snippet of the authentication server's route. conf.restricts means that the snippet can reject requests.
+-- conf.everywhere means that it can do so outside of a location block, and thus for any path.
 -- @tparam table|nil client_snippet the snippet that the client's own request `r` has already passed
 -- @tparam string path the path of the subrequest
 -- @return a true value if the snippet may be skipped
 return function(conf, client_snippet, path, r)
     local regex_error
-    -- A regex error counts as a match, and later forbids the skipping.
+    -- If a regex cannot be evaluated, it counts as a match. The error is also kept in regex_error, which forbids skipping further down.
     local function matches(subject, pattern)
         local from, _, err = r.re.find(subject, pattern, "jo")
         regex_error = regex_error or err
@@ -41,7 +41,8 @@ return function(conf, client_snippet, path, r)
     if may_rewrite(program.server, path, matches) or may_rewrite(program.paths, path, matches) then
         return false
     end
-    -- A matching location must do nothing but pass the request on: it must have proxy_pass, and neither reject nor rewrite.
+    -- A matching location must do nothing but pass the request on. So it must have proxy_pass (`proxies`) and no rewrite, and the snippet
+    -- must not reject requests.
     if location then
         if conf.restricts or not location.proxies or may_rewrite(location, path, matches) then
             return false

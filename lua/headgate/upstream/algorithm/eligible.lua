@@ -1,6 +1,8 @@
 --- Reports whether a load-balancing algorithm may pick a peer (endpoint) for the current request.
--- @tparam table peer its `address`, and `blocked`, which is true if it is ejected, down or at its concurrency limit
--- @tparam table ctx
+-- @tparam table peer
+--   address  the peer's IP address and port
+--   blocked  true if the peer is down, is at its concurrency limit, or was ejected because of failed requests
+-- @tparam table ctx the state of the current request
 --   tried  the set of addresses that have already failed this request, or nil
 --   any    true allows blocked peers, as a last resort
 -- @treturn boolean

@@ -9,7 +9,7 @@ local crypto = require "headgate.pdk.crypto"
 local _M = { title = "an API key" }
 
 local MAX_CACHED = 4096
--- The results of key_digest for a request that has no digest.
+-- key_digest returns one of these two values if it cannot compute a digest.
 local NO_KEY = ""
 local DUPLICATE_HEADER = false
 local BEARER = "bearer "
@@ -49,8 +49,8 @@ local function key_digest(conf, r)
 end
 
 function _M.new(pdk)
-    -- The daemon pushes the digests of a Secret's keys to nginx in shards, called pages. conf.pages lists their names.
-    -- page_store:get(name, r.stamp) returns a page, where r.stamp is the version of the pushed configuration.
+    -- The daemon pushes the digests of a Secret's keys to nginx in shards, called pages. conf.pages lists their names. page_store:get(name,
+    -- r.stamp) returns a page that consumers.build has prepared. r.stamp is the version of the pushed configuration.
     local page_store = pdk.setting(consumers.build)
     local hooks = {
         -- This method adds no header and ignores the response, so the router may run it directly ("early"), which is faster.
@@ -68,7 +68,7 @@ function _M.new(pdk)
         local page_index = digest:byte() % #conf.pages + 1
         local page = page_store:get(conf.pages[page_index], r.stamp)
         if not page then
-            return nil, 503 -- the page has not been loaded
+            return nil, 503 -- this worker cannot load the page
         end
         local name = consumers.find(page, digest)
         if not name then
@@ -121,8 +121,9 @@ function _M.new(pdk)
             local claims, status = find_claims(conf, r)
             return claims or status == 503 -- while the page is not loaded, any key may be valid
         end
-        -- Declaring the header as a credential hides it from the backend. A dedicated header such as X-API-Key is always hidden.
-        -- Authorization may instead carry a token for the backend, so it is hidden only if the function `recognizes` returns true.
+        -- Declaring the header as a credential hides it from the backend. A dedicated header such as X-API-Key is always hidden. But
+        -- Authorization may carry a token that is meant for the backend, so that header is hidden only if the function `recognizes` returns
+        -- true.
         credentials.declare_credential(route, conf.header_name, {
             id = policy_conf.policy,
             owner = owner,
@@ -140,7 +141,8 @@ function _M.new(pdk)
         return claims, status
     end
 
-    -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
+    -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from hooks.identify, and is nil if the
+    -- request has no API key.
     function hooks.refuse(conf, _, status)
         if status == 503 then
             return status, nil

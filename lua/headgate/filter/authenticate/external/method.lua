@@ -54,7 +54,7 @@ function _M.new(pdk)
     -- Prepare conf when the route is built. policy_conf.policy is the name of the EdgePolicy, such as "shop/login".
     function hooks.build(conf, _, policy_conf)
         conf.policy = policy_conf.policy
-        -- conf.verified is nil unless the server's TLS certificate must be verified. It then tells nginx how to connect.
+        -- conf.verified tells nginx how to connect to a server whose TLS certificate must be verified. It is nil for other servers.
         auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
             conf.reads_email_verified = conf.reads_email_verified or name == "email_verified"
@@ -64,10 +64,11 @@ function _M.new(pdk)
     -- Ask the server. Return the claims if it allows the request. Otherwise return nil and has_failed, which is false if the client
     -- has merely not signed in yet (401), and true for any other status.
     function hooks.identify(conf, r)
-        -- The server may choose its rules by X-Forwarded-Host. Keep a client from naming another host of this gateway in that header.
+        -- The server may choose its rules by X-Forwarded-Host. pin_host keeps a client from naming another host of this gateway in that
+        -- header.
         r:pin_host()
-        -- A server whose rejections are relayed to the client (`relays`) expects a normalized path. It might allow /public/../admin
-        -- because of the prefix /public, so reject such a path without asking.
+        -- `relays` is set for a server whose rejections are passed on to the client. Such a server expects a normalized path. It might
+        -- allow /public/../admin because of the prefix /public, so reject a path with dot segments without asking.
         local result
         if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
@@ -80,7 +81,7 @@ function _M.new(pdk)
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
-            local header_values = result.copied
+            local header_values = result.copied -- the values of the server's response headers, in the order of conf.claims
             return claims_of(conf, header_values)
         end
         local has_failed = result.status ~= 401
@@ -104,7 +105,7 @@ function _M.new(pdk)
     -- Return the status and the WWW-Authenticate challenges for a rejected request.
     function hooks.refuse(conf, r)
         local result = r.external[conf]
-        -- This hook cannot set a Location header, so a redirect from the server becomes a 400.
+        -- This hook cannot set a Location header, so a redirect from the server (3xx) becomes a 400.
         return math.max(result.status, 400), result.challenges
     end
 

@@ -42,7 +42,7 @@ end
 -- @treturn number a count that is above 1 if the client has sent the header or cookie more than once
 local function read_credential(conf, r)
     if conf.uses_authorization_header then -- nginx itself rejects a second Authorization header
-        return r.get("http_authorization", without_copy), 1
+        return r.get("http_authorization", without_copy), 1 -- without_copy asks for the view, and avoids a Lua string
     elseif conf.cookie then
         return find_cookie(r.get("http_cookie"), conf.cookie)
     end
@@ -50,7 +50,7 @@ local function read_credential(conf, r)
 end
 
 --- Hash all settings that affect verification, so that a token that was accepted under other settings is not found in the cache.
--- The hash also covers the signing keys that the daemon has pushed, because conf.provider is a name that changes with them.
+-- The hash also covers the signing keys that the daemon has pushed, because conf.provider is a name that changes whenever they do.
 local function hash_settings(conf)
     local parts = {
         conf.provider,
@@ -79,8 +79,8 @@ function _M.new(pdk)
 
     -- Add derived fields to conf. entry.policy is the name of the EdgePolicy.
     function hooks.build(conf, route, entry)
-        -- providers.verify reads these two fields. All workers count invalid tokens in `failures`, to rate-limit their senders.
-        -- `optional` is the set of claims that a token may lack.
+        -- providers.verify reads the next two fields. `failures` is a store in which all workers count invalid tokens, to rate-limit the
+        -- clients that send them. `optional` is the set of claims that a token may lack.
         conf.failures = pdk.store("rates", entry.policy)
         conf.optional = {}
         for _, claim in ipairs(conf.optionalClaims or {}) do
@@ -97,7 +97,7 @@ function _M.new(pdk)
     -- Verify a token that is not cached, and cache it if it is valid. Return the claims; nil if Authorization has another scheme than
     -- Bearer; or nil and a failure with `status` and `why`.
     local function verify_and_cache(conf, credential, cache_key, r)
-        local _, scheme_end = credential:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +")
+        local _, scheme_end = credential:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +") -- "Bearer" in any case
         if conf.uses_authorization_header and not scheme_end then
             return nil
         end
@@ -142,7 +142,7 @@ function _M.new(pdk)
         if cached and credential == cached.credential and ngx.now() < cached.expires then
             return cached.claims
         end
-        return verify_and_cache(conf, tostring(credential), cache_key, r)
+        return verify_and_cache(conf, tostring(credential), cache_key, r) -- tostring copies a view into a real string
     end
 
     -- Return the status, the WWW-Authenticate challenge and the Retry-After value for a rejected request.

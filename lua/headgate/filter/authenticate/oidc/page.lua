@@ -29,9 +29,9 @@ local function accepts_html(r)
     return (r.get("http_accept") or ""):find("text/html", 1, true) ~= nil
 end
 
---- Report whether Sec-Fetch-Mode marks the request as coming from a script or an image rather than a page load. A service worker that
--- forwards a page load with fetch(event.request) may change the mode to "same-origin". Such a request is recognized by
--- Upgrade-Insecure-Requests, which only page loads have.
+--- Report whether the header Sec-Fetch-Mode shows that the request is for a subresource, such as a script or an image, and is no page load.
+-- A page load normally has the mode "navigate". But if a service worker forwards it with fetch(event.request), the mode may become
+-- "same-origin". Such a page load is recognized by the header Upgrade-Insecure-Requests, which only page loads have.
 function _M.is_subresource(r)
     local mode = r.get("http_sec_fetch_mode") -- browsers send it only over TLS
     if mode == "same-origin" then
