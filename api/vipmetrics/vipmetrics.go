@@ -25,7 +25,8 @@ func perVIP(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric
 	}
 }
 
-// emitOwnGrade emits 1 for this host's health grade, and 0 for every other grade. VIPs prefer the hosts with the best grade.
+// emitOwnGrade emits 1 for this host's health grade, and 0 for every other grade. The grade rates how well a host can serve, and the
+// election of a VIP's owner prefers the hosts with the best grade.
 func emitOwnGrade(s vipclient.Status, emit metric.Emit) {
 	for _, g := range grade.All() {
 		emit(metric.Bool(s.Grade.Grade == g), string(g))
@@ -149,8 +150,12 @@ func connectionMetrics() metric.Table[vipclient.Status] {
 				}
 				return float64(s.Tunnel.Hosts)
 			}),
-		// A packet is sent on such a search (searched), is sent straight to a known host (forwarded), finds no host with its connection
-		// (unclaimed), exceeds the rate limit for searches (limited), or comes from a machine outside the group (refused).
+		// The label says what happened to a packet:
+		//   - searched: it was sent on such a search.
+		//   - forwarded: it was sent straight to a host that is known to have its connection.
+		//   - unclaimed: no host had its connection.
+		//   - limited: it exceeded the rate limit for searches.
+		//   - refused: it came from a machine outside the group.
 		metric.CounterVec("headgate_vip_rehashed_packets_total",
 			"Packets of the tunnel between the hosts, by result (searched, forwarded, unclaimed, limited, refused).",
 			[]string{"result"}, func(s vipclient.Status, emit metric.Emit) {
@@ -173,7 +178,7 @@ func hookMetrics() metric.Table[vipclient.Status] {
 
 func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
-		assignment, _ := s.Assignment(v.Name)
+		assignment, _ := s.Assignment(v.Name) // the state of assigning this VIP's floating IP
 		emit(metric.Bool(assignment.Owner == string(s.Host) && assignment.State == floating.Failing), v.Name)
 	}
 }

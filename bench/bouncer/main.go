@@ -23,7 +23,7 @@ type options struct {
 
 func main() {
 	opts := options{pairs: 7, downloads: 5}
-	if stage.Quick() {
+	if stage.Quick() { // the environment variable QUICK asks for a short run
 		opts = options{pairs: 3, downloads: 2}
 	}
 	// Package stage is the harness that all benchmarks share. A Binary defines a flag for the path of a file, here -plugin.
@@ -44,7 +44,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	table.Row("figure", "min", "median", "max")
 	result := map[string]figure.Spread{}
 	for _, row := range []struct {
-		key, title string
+		key, title string // key names the row in the JSON result, and title names it in the table
 		values     []float64
 	}{
 		{"request_ratio", "CPU time of a request, a route without a policy = 1", results.ratios},

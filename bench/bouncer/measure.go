@@ -55,6 +55,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, 
 	api := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: bed.api, ReadHeaderTimeout: time.Minute}
 	servers.Go(api.ListenAndServe)
 	context.AfterFunc(ctx, func() { _ = api.Close() })
+	// Start the backend web servers, and then the gateway.
 	if err := errors.Join(cluster.ServeBackends(ctx, &servers), bed.start(ctx, s, opts)); err != nil {
 		return nil, err
 	}
@@ -99,13 +100,15 @@ func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 		ExtraYAML: []string{fmt.Sprintf("pluginDir: %q", dir)},
 	}
 	var workers []int
+	// edge.Start waits until the gateway is ready, and until the callback accepts its status.
 	t.gateway, err = edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 {
 			return fmt.Errorf("the site is not served: %v", status.Problems)
 		}
 		return nil
 	})
-	for err == nil && len(workers) != 1 { // An old worker may still be exiting after the first reload.
+	// Wait until there is exactly one worker. An old worker may still be exiting after the first reload.
+	for err == nil && len(workers) != 1 {
 		err = stage.Wait(ctx, stage.PollInterval)
 		if err == nil {
 			workers, err = t.gateway.Workers(ctx)
@@ -121,7 +124,7 @@ func (t *testbed) start(ctx context.Context, s *stage.Stage, opts options) error
 func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, results *measurements) error {
 	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
 	defer cancel()
-	var stalls edge.Stalls
+	var stalls edge.Stalls // stalls.Watch records the longest iteration of the worker's event loop while its callback runs
 	cpu, err := t.workerCPUDuring(func() error {
 		return stalls.Watch(ctx, t.gateway, func() error {
 			// Make the fake API respond to the plugin's next poll with all bans. A further poll shows that the plugin has stored them.
@@ -144,7 +147,7 @@ func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 }
 
 func checkBannedClientIsRejected(ctx context.Context) error {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(bannedClient)}}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(bannedClient)}} // connects from the banned loopback address
 	client := load.Config{Address: address, Dial: dialer.DialContext}.Client()
 	defer client.CloseIdleConnections()
 	if got := load.Get(ctx, client, "http://guarded.test/"); got.Status != http.StatusForbidden {
@@ -174,6 +177,7 @@ var (
 	wrkErrors   = regexp.MustCompile(`Non-2xx|Socket errors`)
 )
 
+// cpuPerRequest runs wrk against a host, and returns the worker's CPU time per request in nanoseconds.
 func (t *testbed) cpuPerRequest(ctx context.Context, host string) (float64, error) {
 	var out []byte
 	cpu, err := t.workerCPUDuring(func() (err error) {

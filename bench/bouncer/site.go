@@ -53,7 +53,8 @@ spec:
 
 // nthBan returns the n-th entry of the ban list. 1% of the entries are /24 networks, 4% are IPv6 addresses, and the rest are IPv4.
 func nthBan(n int) (scope, value string) {
-	// The three bytes of n make each entry unique. The networks begin with 20 or 21, and the single addresses with 40 or 41.
+	// The three bytes of n make each entry unique. high is 0 or 1, so the networks begin with 20 or 21, and the single IPv4 addresses with 40
+	// or 41. For example, entry 300 is 20.1.44.0/24.
 	high, middle, low := byte(n>>16), byte(n>>8), byte(n)
 	switch {
 	case n == banCount-1:
@@ -77,6 +78,7 @@ func newLocalAPI() *localAPI {
 	decisions := make([][]byte, banCount)
 	for n := range decisions {
 		scope, value := nthBan(n)
+		// The arguments n%60 and n are the seconds and nanoseconds of the duration, so that the durations differ. n+1 is the ID.
 		decisions[n] = fmt.Appendf(nil,
 			`{"duration":"167h59m%d.%09ds","id":%d,"origin":"CAPI","scenario":"crowdsecurity/http-probing","scope":%q,"type":"ban","value":%q}`,
 			n%60, n, n+1, scope, value)

@@ -69,12 +69,13 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	return account, err
 }
 
-// nextAccount returns the stored form of an account key. If hosts have different keys, the key with the highest number wins. The
-// number of a first key decreases over time, so the oldest account wins if a new host creates a key before it has synced with the
-// others. A deliberate replacement gets the next higher number.
+// nextAccount returns the stored form of a new account key. If hosts have different keys in their copies of the record, the key with the
+// highest number wins.
 func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
+	// The number of a first key decreases over time, so that the oldest account wins. That matters if a new host creates a key before it has
+	// synced with the others.
 	number := math.MaxInt64 - m.ca.now().Unix()
-	if current.Issued.Key != nil {
+	if current.Issued.Key != nil { // a deliberate replacement must win over the current key
 		number = current.Issued.Number + 1
 	}
 	return replica.Issued{Number: number, By: m.cfg.Host, CA: m.cfg.Directory(), Key: key}
@@ -100,13 +101,14 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 	return account, nil
 }
 
-// recheckAccount drops the cached account if it may have caused a failed order, and returns the error to report. It does so for most
-// errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
+// recheckAccount drops the cached account if the account may have caused a failed order, and returns the error to report. It suspects the
+// account for most errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status
+// 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind()
 	isLocalError := kind == ""
 	hasOtherCause := isLocalError || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure()
-	// After an account failure, the lookup itself has failed, so there is nothing to check again.
+	// isAccountFailure means that looking up or registering the account has just failed, so checking again would tell nothing new.
 	if hasOtherCause || failed.isAccountFailure() {
 		return failed.err
 	}

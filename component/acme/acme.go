@@ -128,8 +128,8 @@ func (m *Manager) loadRecords(context.Context) error {
 	}
 	m.loadErr.Store(nil)
 	m.requestServedCertificates()
-	// Hand the stored certificates to the daemon, and let its builds proceed. Without any, builds keep waiting for the records from the
-	// other hosts or from the cluster.
+	// If the disk had records, hand their certificates to the daemon, and let its builds proceed. If it had none, the builds keep waiting,
+	// because the other hosts or the cluster may have certificates. The scheduler ends that wait.
 	if len(m.store.All()) > 0 {
 		m.publish()
 		m.overlay.markRestored()
@@ -197,8 +197,9 @@ func (m *Manager) schedule(ctx context.Context) error {
 	}
 }
 
-// editRecord changes a record, sends it to the cluster and to the other hosts, and returns it merged with their copies. If the change
-// itself fails, the record is nil. If only another host could not be updated, both the record and an error are returned.
+// editRecord changes a record, sends it to the cluster and to the other hosts, and returns it merged with their copies. If the local edit
+// fails, editRecord returns a nil record and the error. If the edit succeeds but another host cannot be updated, it returns both the record
+// and the error.
 func (m *Manager) editRecord(ctx context.Context, name string, change func(*replica.Record) error) (*replica.Record, error) {
 	r, err := m.store.Edit(name, change)
 	if err != nil {
@@ -207,7 +208,7 @@ func (m *Manager) editRecord(ctx context.Context, name string, change func(*repl
 	if m.cfg.Cluster != nil {
 		// Skip the write while the cluster's Secrets cannot even be read.
 		if _, readErr := m.cfg.Cluster.ReadStatus(); readErr == nil {
-			_ = m.cfg.Cluster.Write(ctx, m.store, name) // the next round tries again, and reports it
+			_ = m.cfg.Cluster.Write(ctx, m.store, name) // after a failure, the scheduler tries again and reports the error
 		}
 	}
 	err = m.group.push(ctx, r)

@@ -29,8 +29,8 @@ const (
 type dnsAnswer struct {
 	// addressHash is a hash of the addresses, or "" if there are none.
 	addressHash string
-	// pointsHere is set if the name has addresses, and all belong to this gateway. Behind NAT, that requires the public addresses to be
-	// listed in the setting publish.addresses.
+	// pointsHere is set if the name has addresses, and all of them belong to this gateway. A gateway behind NAT knows its public addresses
+	// only if they are listed in the setting publish.addresses.
 	pointsHere bool
 	// hint tells the user what is wrong, if the name does not point here.
 	hint string

@@ -31,9 +31,10 @@ type revokeInput struct {
 	}
 }
 
-// operations returns ACME's part of the API. m is nil while ACME is off; the operations then respond with 404 for every name.
-// api.Write declares an operation that changes state, from its ID, route, summary and handler. Most handlers return a vipclient.Done,
-// which is just a message for the user.
+// operations returns ACME's part of the API. api.Write declares an operation that changes state, from its ID, route, summary and handler.
+// Most handlers return a vipclient.Done, which is just a message for the user.
+//
+// m is nil while ACME is off. Each handler, or the method that it calls, checks for that and returns an error.
 func operations(m *Manager) []api.Operation {
 	return []api.Operation{
 		api.Write("renewCertificate", "POST /acme/certificates/{name}/renew",
@@ -74,6 +75,7 @@ func (m *Manager) handleNewAccount(ctx context.Context, _ api.None) (vipclient.D
 	if err != nil {
 		return vipclient.Done{}, apiError(err)
 	}
+	// location is the account's URL at the CA.
 	return vipclient.Done{Message: "the new account is " + oneLine(location) + "; failed orders are retried"}, nil
 }
 
@@ -89,6 +91,7 @@ func (m *Manager) handleRevoke(ctx context.Context, in revokeInput) (vipclient.D
 	return vipclient.Done{Message: "the certificate of " + in.Name + " is revoked, and is served until the next one is there"}, nil
 }
 
+// apiError gives an error its HTTP status: 404 if ACME does not manage the host name, and otherwise 409.
 func apiError(err error) error {
 	if errors.Is(err, ErrUnknown) {
 		return api.Errorf(http.StatusNotFound, "%v", err)

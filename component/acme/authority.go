@@ -35,8 +35,9 @@ const (
 	toleratedSkew = 5 * time.Minute
 )
 
-// authority is the client of the certificate authority (CA). It also tracks whether the CA is available, and follows the CA's clock.
-// Expiry is computed with that clock, so that a jump of this host's clock does not trigger renewals.
+// authority is the client of the certificate authority (CA). It regularly probes the CA with a request, to learn whether the CA is
+// available and what time its clock shows. Expiry is computed with the CA's clock, so that a jump of this host's clock does not trigger
+// renewals.
 type authority struct {
 	*acme.Client
 	hostClock func() time.Time // this host's clock
@@ -57,7 +58,7 @@ type authority struct {
 
 func newAuthority(cfg Config) *authority {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.MaxIdleConnsPerHost = maxStartingOrders
+	transport.MaxIdleConnsPerHost = maxStartingOrders // one connection for each order that may start at the same time
 	client := &acme.Client{
 		Directory:    cfg.Directory(),
 		UserAgent:    cfg.UserAgent,
@@ -124,7 +125,8 @@ func (a *authority) availabilityError() error {
 func (a *authority) suspendUntilProbed() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.unavailableErr = cmp.Or(a.unavailableErr, errStarting) // As at the start, orders wait without a fault being shown. A real error is kept.
+	// errStarting makes orders wait without showing a fault in the status. If there is already a real error, keep that error.
+	a.unavailableErr = cmp.Or(a.unavailableErr, errStarting)
 	wakeup.Send(a.probeNow)
 }
 
@@ -157,8 +159,8 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 	}
 }
 
-// probe requests the CA's directory, and returns the time from the Date header. It returns this host's time instead if the header is
-// missing, or if both agree within 2 s, because the header has only whole seconds.
+// probe requests the CA's ACME directory, and returns the CA's time from the Date header. If the header is missing, probe returns this
+// host's time. It also prefers this host's time if the two clocks agree within 2 s, because the header is only precise to a second.
 func (a *authority) probe(ctx context.Context) (time.Time, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.Directory, nil)
 	if err != nil {

@@ -39,8 +39,8 @@ type challenges struct {
 	sentAt     time.Time
 }
 
-// active returns the challenge in a record, or the zero value if its order must have timed out long ago. A host that dies during an
-// order leaves such a challenge behind.
+// active returns the challenge in a record. It returns the zero value if the order began so long ago that it must have timed out. Such an
+// old challenge is left behind if a host dies during an order.
 func (c *challenges) active(r *replica.Record) replica.Challenge {
 	if c.now().Sub(r.State.Started) > 2*orderTimeout {
 		return replica.Challenge{}
@@ -95,8 +95,8 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	s.replicationErr = err
-	// Other hosts get the record in two ways. The group's channel confirms the delivery, but the Kubernetes Secret does not. If there is
-	// only the Secret, give the others a moment to see it before the CA validates.
+	// The other hosts get the record in up to two ways: through a direct channel (cfg.Group), and through a Kubernetes Secret (cfg.Cluster).
+	// Only the channel confirms the delivery. Without it, give the other hosts a moment to see the Secret before the CA validates.
 	hasGroupChannel := s.cfg.Group != nil
 	sharesThroughSecrets := s.cfg.Cluster != nil
 	if sharesThroughSecrets && !hasGroupChannel {
@@ -121,7 +121,8 @@ const (
 	maxHelloBytes    = 64 << 10
 )
 
-// listenForHandshakes opens a socket that all local users may connect to. The proxy runs as another user, and challenges are public.
+// listenForHandshakes opens a Unix socket that all local users may connect to, because the proxy runs as another user. That is safe,
+// because the responses to challenges are public anyway.
 func listenForHandshakes(path string) (*net.UnixListener, error) {
 	err := statefile.Remove(path)
 	if err != nil {
@@ -209,6 +210,8 @@ type replayConn struct {
 
 func (r replayConn) Read(into []byte) (int, error) { return r.reader.Read(into) }
 
+// completeHandshake runs the server side of a TLS handshake with the challenge certificate, and closes the connection. hello is the
+// ClientHello that the proxy has already read from client.
 func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hello []byte) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()

@@ -21,8 +21,8 @@ import (
 // topic names the channel through which gateway hosts exchange certificates and challenges.
 const topic gossip.Topic = "acme"
 
-// Component connects ACME to the daemon. The setting acme.email turns ACME on, except in the temporary (private) gateway of a command.
-// The returned Manager is nil while ACME is off. The component's layer adds the issued certificates to the daemon's input as Secrets.
+// Component connects ACME to the daemon. The setting acme.email turns ACME on. It stays off in the temporary gateway that some commands
+// start. The returned Manager is nil while ACME is off.
 func Component(h *component.Host) (component.Component, *Manager) {
 	if !h.Config.ACME.Enabled() || h.IsTemporary {
 		return disabledComponent(h), nil
@@ -32,7 +32,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 		Name:          "acme",
 		Tasks:         m.Tasks(),
 		ShutdownStage: component.StopWithSources,
-		Layer:         &m.overlay,
+		Layer:         &m.overlay, // adds the issued certificates to the daemon's input, as synthetic Secrets
 		AfterBuild:    m.addProblems,
 		AfterSync:     func(run component.Sync) { m.Want(run.Result.CertificateOrders) }, // the certificates that the served routes need
 		Status:        func(s *admin.Status) { s.ACME = m.Faults() },
@@ -43,8 +43,8 @@ func Component(h *component.Host) (component.Component, *Manager) {
 	}, m
 }
 
-// disabledComponent orders nothing. It still serves the certificates that this host has stored, because removing acme.email must not
-// break HTTPS. The component has a layer only if there are such certificates.
+// disabledComponent returns the component for a host on which ACME is off. It orders nothing, but still serves the certificates that this
+// host has stored (the leftovers), because removing acme.email must not break HTTPS.
 func disabledComponent(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "acme",
@@ -106,6 +106,7 @@ func publicAddresses(h *component.Host) []netip.Addr {
 	own, _ := assemble.OwnAddresses() // an incomplete list only affects error hints and early retries
 	options := h.CurrentOptions()
 	all := slices.Concat(own, options.VIPs, options.PublicAddresses)
+	// Add the addresses of the Gateways. Result is the daemon's last build, and is nil before the first.
 	if r := h.LoopStatus().Result; r != nil && r.Model.Gateways != nil {
 		all = append(all, r.Model.Gateways.Addresses...)
 	}

@@ -50,7 +50,7 @@ func (f failure) kind() string {
 	case fromCA && len(caProblem.Subproblems) == 1: // An order has only one name, and its subproblem is more specific.
 		return caProblem.Subproblems[0].Type
 	}
-	return caProblem.Type
+	return caProblem.Type // "" for a local error, because caProblem is then the zero value
 }
 
 // isValidationFailure reports whether the CA has checked the name, and the check has failed.
@@ -66,13 +66,14 @@ func (f failure) isAccountFailure() bool {
 	return errors.Is(f.err, errAccountClosed) || errors.Is(f.err, errRegistration)
 }
 
-// retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. With the default backoff, a name
-// gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt allows.
+// retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. The default delays are 1, 4, 16 and
+// 64 minutes, and so on. A name thus gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt
+// allows.
 func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.Time) time.Duration {
 	initialDelay := time.Minute
 	maxDelay := 6 * time.Hour
 	switch f.kind() {
-	case kindUnavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist:
+	case kindUnavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist: // these usually pass quickly
 		initialDelay = 2 * time.Second
 		maxDelay = 15 * time.Minute
 	case acme.ProblemTypeRateLimited:
@@ -80,7 +81,7 @@ func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.T
 			return f.retryAfter
 		}
 		initialDelay = time.Hour
-	case acme.ProblemTypeCAA, acme.ProblemTypeRejectedIdentifier:
+	case acme.ProblemTypeCAA, acme.ProblemTypeRejectedIdentifier: // these last until somebody changes DNS or the name
 		initialDelay = time.Hour
 		maxDelay = 24 * time.Hour
 	}
@@ -92,6 +93,7 @@ func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.T
 	return max(f.retryAfter, backoff.Delay(failureCount-1))
 }
 
+// challengeURL matches the token in the URL of an HTTP-01 challenge, and captures the part of the path before it.
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
 
 // privateLink matches a link with a query. When Let's Encrypt has paused an account, its error has such a link. Whoever has it can
@@ -108,8 +110,9 @@ func (f failure) findPrivateLink() string {
 	return ""
 }
 
-// failureWithLink returns the failure as the administrator sees it, in the log and in `headgate certificates`.
-// s is the stored state of a certificate. Its message has the word LINK in place of the private link, so the link is appended.
+// failureWithLink returns the failure as the administrator sees it, in the log and in `headgate certificates`. s is the stored state of a
+// certificate. s.Failure is the message for tenants, which has the word LINK in place of the private link. The result appends the real
+// link.
 func failureWithLink(s replica.State) string {
 	if s.Failure == "" || s.FailureLink == "" {
 		return s.Failure

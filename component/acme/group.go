@@ -68,7 +68,8 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			return groupResponse{Error: err.Error()}
 		}
 		resp.Record = m.store.Merge(theirs).Encode()
-		// Hand a challenge to the proxy before responding, because the sender lets the CA validate right afterwards.
+		// Hand a challenge to the proxy before responding, because the sender asks the CA to validate the challenge as soon as it has our
+		// response.
 		if theirs.State.Challenge != (replica.Challenge{}) {
 			if err := m.challenges.syncTokens(ctx); err != nil {
 				resp.Error = err.Error()
@@ -85,7 +86,7 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 				bytesLeft -= len(r.Name) + len(r.Digest()) + len(`["",""],`)
 			}
 		}
-	default:
+	default: // an empty request
 		resp.RecordsDigest = digestOf(m.store)
 		resp.WantsDigest = m.wantsDigest()
 	}
@@ -109,8 +110,9 @@ func (m *Manager) wantsDigest() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
-		// This host has not read the Kubernetes objects yet, so it would not notice a new name. It must not stay the leader of members that
-		// would. The extra text makes its digest differ from theirs, even while the names are the same.
+		// This host has not read the Kubernetes objects yet, so it only renews its existing certificates, and would not notice a new name. A
+		// member that has read the objects must therefore not accept this host as its leader for long (see isLeader). The extra text ensures
+		// that, by making the two digests differ even if both hosts want the same names.
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
@@ -129,8 +131,8 @@ func (m *Manager) whyCannotOrder() error {
 	if m.hasBuildResult { // the Kubernetes objects have been read, so the wanted names are known
 		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
 	}
-	// Without those objects, m.wanted lists the certificates that the proxy still serves. Their records are on disk, so renewing them
-	// needs only the CA.
+	// Until the Kubernetes objects have been read, m.wanted lists the certificates that the proxy still serves. Their records are on disk, so
+	// renewing them needs only the CA.
 	if len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod {
 		return m.ca.availabilityError()
 	}
@@ -168,7 +170,7 @@ type groupView struct {
 
 	// Only the scheduler updates the fields below.
 	startedAt time.Time
-	members   map[string]*member
+	members   map[string]*member // the other hosts, by name
 }
 
 type member struct {
@@ -233,7 +235,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
-	// Assume that no member responds. pollMember corrects both fields for each member that does.
+	// Start with the values for a member that does not respond to this poll. pollMember overwrites both fields if the member responds.
 	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.wantsSameCertificates = false
@@ -243,7 +245,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
-		g.members[result.Host] = result.Response // a host that did not respond is still a member
+		g.members[result.Host] = result.Response // Response is the m from above, which is returned even if the poll has failed
 	}
 	return err
 }
@@ -255,7 +257,8 @@ func (g *groupView) pollMember(ctx context.Context, host string, m *member, want
 		return err
 	}
 	ownDigest := digestOf(g.store)
-	// The records can still differ after a pull, namely if ours are newer. So do not pull again for the same pair of digests.
+	// If this host's records are the newer ones, a pull changes nothing, and the digests keep differing. To avoid repeating such a pull,
+	// remember the pair of digests for which it was made.
 	bothDigests := response.RecordsDigest + ownDigest
 	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
@@ -340,15 +343,17 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting reports whether this host may replace a certificate because it is from another CA than this host's acme.ca. While
-// an administrator changes that setting host by host, two hosts must not keep replacing each other's certificates. So only the host with
-// the newer setting may do so.
+// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of the host orderedBy, which ordered a
+// certificate certificateAge ago. The caller has found that this order used another CA than this host does.
+//
+// While an administrator changes acme.ca host by host, two hosts must not keep replacing each other's certificates. So only the host with
+// the newer setting may replace a certificate from another CA.
 func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Duration) bool {
 	if orderedBy == g.host {
 		return true // Our own setting has changed since we ordered it.
 	}
 	if m := g.members[orderedBy]; m != nil && m.wantsSameCertificates {
-		return true // The other host has since switched to our CA.
+		return true // The other host has since switched to our CA, because wantsSameCertificates compares the CA too.
 	}
 	// If we have started after the certificate was ordered, we have also read our setting after that.
 	return time.Since(g.startedAt) < certificateAge

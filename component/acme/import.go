@@ -23,9 +23,9 @@ const (
 	// maxImportedNames limits the names of an imported certificate, because each name gets its own stored record. Let's Encrypt allows at
 	// most 100 names.
 	maxImportedNames = 250
-	// maxImportedBytes limits the size of the PEM chain and key together. A record holds them in base64, which is a third larger, and
-	// must fit into one message when it is replicated to the other gateway hosts. 5/8 of a message grows to 5/6, which leaves room
-	// for the record's other fields.
+	// maxImportedBytes limits the size of the PEM chain and key together. A record must fit into one message (gossip.MaxQueryBytes) when it is
+	// replicated to the other gateway hosts. The record holds the chain and the key in base64, which is a third larger. So 5/8 of a message
+	// grows to 5/6 of a message, which leaves room for the record's other fields.
 	maxImportedBytes = gossip.MaxQueryBytes * 5 / 8
 )
 
@@ -166,10 +166,12 @@ func lacksIssuer(pair pki.Pair) bool {
 		return false
 	}
 	if len(pair.Chain) == 1 {
-		// A lone certificate is fine if a root has signed it directly, as private CAs often do. We guess that from the URL at which the
-		// issuer can be downloaded: certificates from a public CA's intermediate always have one, and those from a private root rarely.
+		// A chain with only the leaf is fine if a root has signed the leaf directly, as private CAs often do. We guess that from
+		// IssuingCertificateURL, the URL at which the issuer's certificate can be downloaded. A leaf from a public CA's intermediate always has
+		// that URL, and a leaf from a private root rarely has it.
 		return len(pair.Leaf.IssuingCertificateURL) > 0
 	}
+	// Look for a certificate in the chain whose key has signed the leaf.
 	return !slices.ContainsFunc(pair.Chain[1:], func(der []byte) bool {
 		c, err := x509.ParseCertificate(der)
 		return err == nil && c.CheckSignature(pair.Leaf.SignatureAlgorithm, pair.Leaf.RawTBSCertificate, pair.Leaf.Signature) == nil

@@ -45,8 +45,9 @@ func generateCertificateKey(keyType config.KeyType) (crypto.Signer, error) {
 	}
 }
 
-// signingRequest implements acmez.CSRSource. acmez calls it only after the CA has validated the name, so a name that keeps failing does
-// not cost the seconds of CPU time that a large RSA key takes.
+// signingRequest implements acmez.CSRSource: it provides the certificate signing request (CSR) of an order. Generating a large RSA key
+// takes seconds of CPU time. The library acmez calls CSR only after the CA has validated the name, so no key is generated for a name that
+// fails.
 type signingRequest struct {
 	hostname string
 	keyType  config.KeyType

@@ -57,7 +57,7 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	if !locked {
 		return
 	}
-	issued, outcome := m.obtain(ctx, r)
+	issued, outcome := m.obtain(ctx, r)  // outcome has the type failure, but the order has failed only if outcome.err is set
 	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
 	interrupted := ctx.Err() != nil && !gotCertificate
 	takenOver := errors.Is(outcome.err, errLockedByOther)
@@ -106,7 +106,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 		m.storeCertificate(r, issued)
 		return nil
 	})
-	if r == nil {
+	if r == nil { // The edit has failed. If only its replication had failed, editRecord would have returned the record.
 		if outcome.err == nil { // The store has rejected the CA's certificate as unusable, so the order has failed after all.
 			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
@@ -123,7 +123,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	}
 }
 
-// recordSuccess clears the failures of a record. It must be called before the new certificate replaces the old certificate.
+// recordSuccess clears the failures of a record. Call it before the new certificate is stored, because isNewToCA looks at the old one.
 func (m *Manager) recordSuccess(r *replica.Record) {
 	state := &r.State
 	state.Failure = ""
@@ -150,10 +150,10 @@ func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state.FailedWith = outcome.circumstances
 	state.FailedWith.CABusy = outcome.kind() == kindUnavailable || outcome.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(outcome.retryAfter)
-	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
-	// The bucket's whole state is one timestamp, ValidationsFullAt, at which it will be full again.
+	// CAs limit failed validations with a token bucket. We keep our own copy of that bucket, whose only state is the time at which it will be
+	// full again (ValidationsFullAt). Take a token for this failure, and allow no retry until the bucket has another token.
 	if outcome.isValidationFailure() {
-		bucket := failedValidations()
+		bucket := failedValidations() // the bucket's size and rate
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
 		state.EarliestRetry = later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
 	}
@@ -176,6 +176,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	defer cancel()
 	outcome.challenge = m.challengeFor(r.Name)
 	outcome.circumstances.SettingsHash = m.currentSettings().hash
+	// attempt runs the order, and stores its error in outcome.
 	if outcome.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
 		issued = m.attempt(ctx, r, solver, &outcome)
@@ -201,7 +202,8 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in outcome.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, outcome *failure) replica.Issued {
-	// The ACME library hides the HTTP responses. So our transport records Retry-After and server errors in hints, via the context.
+	// The ACME library hides the HTTP responses from us. So our HTTP transport records Retry-After and server errors in hints, which it finds
+	// in the context.
 	ctx, hints := withRetryHints(ctx)
 	// A CA may keep a failed challenge open, which would stall the order. The transport then cancels this context, with the CA's error
 	// as the cause.
@@ -232,12 +234,12 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	directory, _ := client.GetDirectory(ctx)
 	supportsARI := directory.RenewalInfo != ""
 	issuedBySameCA := r.Issued.CA == m.cfg.Directory() // A CA is identified by the URL of its directory.
+	// If the last order has failed, the field Replaces may have been the cause, so leave it out then.
 	if supportsARI && issuedBySameCA && r.State.Failure == "" {
 		order.Replaces = r.Leaf()
 	}
 	chains, err := client.ObtainCertificate(ctx, order)
-	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
-	// other error, the next attempt omits the field because State.Failure is set.
+	// The CA may refuse the field Replaces, for example for a certificate of an earlier account. In that case, retry at once without it.
 	firstTry := failure{err: err}
 	replacementRefused := order.Replaces != nil && firstTry.kind() == acme.ProblemTypeUnauthorized && !firstTry.isValidationFailure()
 	if replacementRefused {

@@ -25,8 +25,8 @@ type overlay struct {
 	// restoring is set while a host without stored certificates fetches them from other hosts or from the cluster. The loop waits during
 	// that time, because it would otherwise remove certificates that the proxy is still serving.
 	restoring bool
-	// merged caches baseSecrets with issued inserted, and is nil after issued has changed. The cache pays off because most snapshots
-	// change only endpoints.
+	// merged caches the result of Over: the Secrets of the last base snapshot (baseSecrets), with issued inserted. It is nil after issued has
+	// changed. The cache pays off because most snapshots change only endpoints.
 	baseSecrets, merged []*snapshot.Secret
 }
 
@@ -63,7 +63,8 @@ func secretsOf(records []*replica.Record) []*snapshot.Secret {
 	return issued
 }
 
-// withSecrets returns a snapshot with the sorted Secrets inserted. They have a namespace of their own, so they form one contiguous block.
+// withSecrets returns a copy of s with the sorted Secrets of issued inserted into its sorted list. All of them are in a namespace that no
+// other Secret has, so they can be inserted as one block.
 func withSecrets(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
 	if len(issued) == 0 {
 		return s
@@ -152,7 +153,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 	// m.wanted lists the hostnames that need a certificate, each with the Kubernetes object that asks for it.
 	for _, order := range m.wanted {
 		r := m.store.Get(string(order.Name))
-		why := m.blockingReason(r)
+		why := m.blockingReason(r) // such as the last failure or an exhausted quota
 		if why == "" {
 			continue
 		}

@@ -16,9 +16,9 @@ import (
 // All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
-// A candidate is a hostname that is due to be ordered. Its prospect says how likely the order is to succeed. From best to worst, that is
-// likelyToSucceed, dnsPointsElsewhere or failedBefore. Only orders with the same or a better prospect count against a candidate.
-// For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
+// A candidate is a hostname that is due to be ordered. Its prospect says how likely the order is to succeed. From best to worst, the
+// prospects are likelyToSucceed, dnsPointsElsewhere and failedBefore. When a quota is checked for a candidate, only orders with the same or
+// a better prospect count. For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
 
 const (
 	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
@@ -35,10 +35,11 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 	if len(due) == 0 {
 		return nil
 	}
+	// Hand out the quotas to the best prospects first.
 	slices.SortStableFunc(due, func(a, b candidate) int { return cmp.Compare(a.prospect, b.prospect) })
 	perNamespace := s.newNamespaceQuota(now)
 	perDomain := s.newDomainQuota(now)
-	queuePosition := map[string]int{}
+	queuePosition := map[string]int{} // by name: 0 for a renewal, and otherwise the name's place among the new names of its namespace
 	for _, c := range due {
 		if why := cmp.Or(perNamespace.denyReason(c), perDomain.denyReason(c)); why != "" {
 			postponed[c.Name] = why
@@ -88,7 +89,7 @@ func (s *scheduler) newNamespaceQuota(now time.Time) namespaceQuota {
 		if !quota.hasRecentFirstOrder(r) {
 			continue
 		}
-		if hasCertificate := r.Leaf() != nil; hasCertificate {
+		if hasCertificate := r.Leaf() != nil; hasCertificate { // the order has succeeded, so it counts with the best prospect
 			incrementProspectCount(quota.used, r.State.Namespace, likelyToSucceed)
 		} else {
 			incrementProspectCount(quota.used, r.State.Namespace, s.prospectOf(r))
@@ -103,11 +104,11 @@ func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
 	return !r.State.IsRenewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
-// denyReason returns why the namespace may not order the name, or "" if it may. Counting all prospects together, a namespace gets at
-// most twice the limit.
+// denyReason returns why the namespace may not order the name, or "" if it may. Two conditions must hold. The namespace's names with the
+// same or a better prospect must be below the limit. And all its names together must be below twice the limit.
 func (n namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
-	if isRenewal || n.hasRecentFirstOrder(c.Record) {
+	if isRenewal || n.hasRecentFirstOrder(c.Record) { // a renewal is exempt, and a retry has been counted before
 		return ""
 	}
 	used := n.used[c.namespace]
@@ -137,7 +138,8 @@ type domainQuota struct {
 	isNew func(*replica.Record) bool // whether the name's next certificate costs a token; see isNewToCA
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
-	// issued counts the new certificates of the last week. The other two maps count the orders that are running or admitted.
+	// issued counts the new certificates of the last week. ordersByDomain and ordersByNamespace count the orders that are running, or that
+	// were admitted in this round.
 	issued            map[domainAndNamespace]int
 	ordersByDomain    map[string]prospectCounts
 	ordersByNamespace map[domainAndNamespace]prospectCounts
@@ -195,9 +197,9 @@ func (s *scheduler) newDomainQuota(now time.Time) domainQuota {
 
 func (d domainQuota) appliesTo(c candidate) bool { return d.limit.capacity > 0 && d.isNew(c.Record) }
 
-// denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the
-// other namespaces leave: with a limit of 50, the first gets 40, the second 8 and the third 2. A wildcard is never denied, because it
-// is the recommended way to stay within the limit.
+// denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the other
+// namespaces leave. With a limit of 50, the first namespace can get 40 certificates, the second 8 of the remaining 10, and the third the
+// last 2. A wildcard is never denied, because it is the recommended way to stay within the limit.
 func (d domainQuota) denyReason(c candidate) string {
 	if !d.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
 		return ""
@@ -217,6 +219,7 @@ func (d domainQuota) denyReason(c candidate) string {
 	if usedByNamespace == 0 {
 		who = "other namespaces have used all"
 	}
+	// Suggest a wildcard that covers the name, such as *.example.com for shop.example.com. No wildcard covers the domain itself.
 	wildcard := "a wildcard"
 	if c.Name != domain {
 		_, parent, _ := strings.Cut(c.Name, ".")
@@ -226,6 +229,7 @@ func (d domainQuota) denyReason(c candidate) string {
 		"wait, or ask the administrator to add %s to acme.wildcards", who, d.limit.capacity, domain, wildcard)
 }
 
+// add counts a running or admitted order.
 func (d domainQuota) add(c candidate) {
 	if d.appliesTo(c) {
 		domain := registeredDomain(c.Name)

@@ -14,7 +14,8 @@ type rateLimit struct {
 // failedValidations is Let's Encrypt's limit for one name: five in an hour. It is applied to every CA.
 func failedValidations() rateLimit { return rateLimit{capacity: 5, refillInterval: 12 * time.Minute} }
 
-// scheduledRetries limits the retries of failing names to 100 in three hours. That is a third of the 300 orders that Let's Encrypt allows.
+// scheduledRetries limits the retries of failing names to 100 in three hours (orderQuotaPeriod). That is a third of the 300 orders that
+// Let's Encrypt allows an account in that time.
 func scheduledRetries() rateLimit {
 	return rateLimit{capacity: 100, refillInterval: orderQuotaPeriod / 100}
 }
@@ -25,7 +26,8 @@ func (l rateLimit) spend(fullAt, now time.Time) time.Time {
 	return now.Add(min(timeUntilFull, time.Duration(l.capacity)*l.refillInterval))
 }
 
-// nextToken returns the time from which the bucket has a token. That time may be in the past.
+// nextToken returns the time from which the bucket has a token. That time may be in the past. Once the first token is back, the other
+// capacity-1 tokens still take one interval each until fullAt, so count back from fullAt.
 func (l rateLimit) nextToken(fullAt time.Time) time.Time {
 	return fullAt.Add(-time.Duration(l.capacity-1) * l.refillInterval)
 }

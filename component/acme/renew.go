@@ -36,7 +36,7 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 		}
 		now := m.ca.now() // the time by the CA's clock
 		record := m.store.Get(certificate.Name)
-		// A pending name that has not failed needs no change, because it is already due.
+		// End the backoff of a failed name, or mark a valid name for renewal. Any other name is pending, and is due already.
 		if waitsAfterFailure(record) {
 			m.endBackoff(record)
 		} else if certificate.State == Valid {

@@ -24,8 +24,8 @@ type renewalPoll struct {
 	next   time.Time
 }
 
-// fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. It skips certificates from
-// another CA, and names whose order is in progress.
+// fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. current has the records whose
+// certificates are not due for renewal yet. It skips certificates from another CA, and names whose order is in progress.
 //
 // A replica.Record holds the data of one hostname, and is copied to all gateway hosts. Issued is its current certificate, and
 // State.LockHolder names the gateway host that is ordering a new certificate, or is "" if none is.
@@ -87,7 +87,8 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		if wasReplaced || isBeingReplaced {
 			return errSkipEdit
 		}
-		// If this certificate already has a renewal time, keep it if the administrator has forced it or if the CA's window has it.
+		// This certificate may already have a renewal time. Keep that time if the administrator has forced it, or if it lies within the CA's
+		// window. Otherwise each poll would pick a new random time.
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)

@@ -60,20 +60,21 @@ func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
 
 // storeCertificate puts the result of an order into the record. issued is empty after a failed order.
 //
-// A staging certificate is discarded if the record has a trusted certificate. The name is then not ordered again until the trusted
-// certificate expires or the setting acme.ca changes. This reuses the backoff fields: RetryAt only applies to the CA in FailedCA.
+// A certificate from a staging CA is discarded if the record already has a trusted certificate.
 func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 	switch {
 	case issued.Key == nil: // the order has failed
 		return
 	case isStagingCA(issued.CA) && hasTrustedCertificate(r, m.ca.now()):
+		// Do not order the name again until the trusted certificate expires, or until the setting acme.ca changes. The backoff fields for failed
+		// orders achieve exactly that: a name waits until RetryAt, but only while the configured CA is FailedCA.
 		r.State.FailedCA = issued.CA
 		r.State.RetryAt = r.Leaf().NotAfter
-		// If the administrator has forced this renewal, it is now done. RenewFor is the number of the certificate for which a renewal time
-		// was planned, so clearing it makes the default time apply again.
+		// If the administrator has forced this renewal, count it as done. RenewFor links the forced renewal time to the current certificate, so
+		// clearing it makes the default renewal time apply again.
 		r.State.RenewalForced = false
 		r.State.RenewFor = 0
-	case issued.Number > r.Issued.Number: // numbers grow with time, so a newer certificate that arrived meanwhile stays
+	case issued.Number > r.Issued.Number: // Numbers grow with time. If the record has meanwhile got a newer certificate, no case matches.
 		r.Issued = issued
 	}
 }

@@ -45,13 +45,14 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		}
 		failedWith := r.State.FailedWith // the settings and DNS addresses at the time of the failure
 		lookup, isKnown := s.addresses.latest(r.Name)
-		// The addresses can be compared only if the lookup is newer than the failed order, and if FailedWith is set. A host of release 0.3
-		// drops that field from the record.
+		// The current DNS addresses can be compared with those at the failure only if the lookup is newer than the failed order, and if
+		// FailedWith is set. An empty SettingsHash shows that it is not: a host that runs release 0.3 drops FailedWith from the record.
 		canCompare := isKnown && failedWith.SettingsHash != "" && lookup.at.After(r.State.Started)
 		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.AddressesHash
-		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
-		// hosts would keep retrying each other's failures.
-		// Ages are compared instead of times, because settings.since is on this host's clock, and the order's start is on the CA's.
+		// Different settings justify a retry only if this host got them after the failure. Otherwise the failure came from another host with
+		// different settings, and the two hosts would keep retrying each other's failures.
+		//
+		// Ages are compared instead of times, because settings.since is on this host's clock, while now and the order's start are on the CA's.
 		settingsAge := time.Since(settings.since)
 		failedOrderAge := now.Sub(r.State.Started)
 		settingsAreNewer := settingsAge < failedOrderAge
@@ -83,9 +84,8 @@ func waitsAfterFailure(r *replica.Record) bool {
 	return r.State.Failures > 0 && r.State.LockHolder == ""
 }
 
-// endBackoff schedules a retry for as soon as the CA's rate limits allow, unless the record has changed since the caller read it. It
-// also resets the backoff to a minute, because the retry may fail only because the CA's resolver has cached the old addresses. The
-// other hosts fetch the changed record later.
+// endBackoff schedules a retry for as soon as the CA's rate limits allow. It does nothing if the record has changed since the caller read
+// it. The other hosts fetch the changed record later.
 func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended bool) {
 	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
@@ -93,6 +93,8 @@ func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended boo
 			return errSkipEdit // somebody else has changed the record, so abort this edit
 		}
 		r.State.RetryAt = retryAt
+		// The retry may fail only because the CA's resolver has cached the old addresses. Resetting the count makes the next backoff the shortest
+		// one, a minute.
 		r.State.Failures = 0
 		return nil
 	})
@@ -120,13 +122,14 @@ type settingsWatch struct {
 	last settingsVersion
 }
 
-// currentSettings returns a hash of the ACME settings. It covers the files that they name, because credentials and hooks are read at
-// each use. Only the files' metadata is hashed, so the hash reveals nothing about a secret, and a corrected owner or mode counts as a
-// change.
+// currentSettings returns a hash of the ACME settings, and the time since which that hash has been the same. The hash also covers the files
+// that the settings name, such as credentials and hooks, because those files are read again at each use. Only the files' metadata is
+// hashed. So the hash reveals nothing about a secret, and a corrected owner or mode counts as a change.
 func (m *Manager) currentSettings() settingsVersion {
 	relevant := m.cfg.ACME
 	relevant.Domains, relevant.Namespaces, relevant.Wildcards = nil, nil, nil // these select names, and cannot make an order fail
 	text, _ := json.Marshal([]any{relevant, m.cfg.Resolver, m.cfg.Listeners}) // cannot fail for these types
+	// Paths lists the files that each setting names.
 	for _, setting := range (config.Config{ACME: relevant}).Paths() {
 		for _, path := range setting.Paths {
 			if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {

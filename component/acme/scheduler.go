@@ -32,7 +32,8 @@ type scheduler struct {
 	*Manager
 	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
 	seenLocks  map[string]seenLock // the locks of other hosts, by name
-	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
+	// pollingARI is set while a goroutine asks the CA when to renew certificates (ACME Renewal Information, ARI). During that time, only that
+	// goroutine may use renewalPolls.
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
 
@@ -51,7 +52,8 @@ type seenLock struct {
 	orderStarted, firstSeen time.Time
 }
 
-// runRound starts the orders that are due, and publishes the current certificates, problems and faults.
+// runRound starts the orders that are due, and hands the current certificates to the daemon. For the status, it also stores why orders are
+// postponed, and which faults this host has.
 func (s *scheduler) runRound(ctx context.Context) {
 	s.releaseStaleLocks()
 	// Give the proxy the current challenge tokens. A failure is reported by the host that runs the order.
@@ -59,12 +61,12 @@ func (s *scheduler) runRound(ctx context.Context) {
 	if time.Since(s.lastSync) >= pollPeriod {
 		s.syncRecords(ctx)
 	}
-	restored := s.hasRestoredRecords()
-	// Hand the certificates to the daemon at the end. This is deferred so that it runs after s.mu is released.
+	restored := s.hasRestoredRecords() // whether the stored certificates have all been loaded since the daemon's start
+	// publish hands the certificates to the daemon. It is deferred so that it runs after the deferred s.mu.Unlock at the end of this function.
 	defer func() {
 		s.publish()
 		if restored {
-			s.overlay.markRestored() // the daemon's reconcile loop waits for this after a start
+			s.overlay.markRestored() // after a start, the daemon waits for this call before it builds the proxy's configuration
 		}
 	}()
 	s.mu.Lock()
@@ -74,6 +76,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	now := s.ca.now()
 	due, notDue, waiting := s.classifyWanted(wanted, now)
 	postponed := map[string]string{} // for each name that is due but must wait, the reason
+	// applyQuotas adds the names that exceed a quota to postponed, and returns the rest.
 	admitted := s.applyQuotas(due, now, postponed)
 	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // Waiting for the start is not worth reporting.
 		for _, c := range admitted {
@@ -84,7 +87,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 		s.watchAddresses(ctx, waiting)    // looks the names up in DNS
 		s.retryAfterChanges(waiting, now) // ends a backoff if the DNS addresses or the settings have changed
 		s.startOrders(ctx, admitted)
-		s.fetchRenewalInfo(ctx, notDue)
+		s.fetchRenewalInfo(ctx, notDue) // asks the CA when these certificates should be renewed
 	}
 	faults := s.findFaults()
 	s.mu.Lock()
@@ -130,6 +133,7 @@ func (s *scheduler) hasRestoredRecords() bool {
 // releaseStaleLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
 func (s *scheduler) releaseStaleLocks() {
 	for _, r := range s.store.All() {
+		// This first test only avoids needless edits. The callback repeats it, because the record may change in between.
 		if r.State.LockHolder != s.cfg.Host {
 			continue
 		}
@@ -152,7 +156,8 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
-	// The digest is a hash of the names that this host wants, which is compared with that of the other hosts.
+	// wantsDigest is a hash of the names for which this host needs certificates. poll compares it with the hashes of the other hosts, because
+	// a host follows only a leader that wants the same names.
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.clusterWriteErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
@@ -192,8 +197,8 @@ func (s *scheduler) findFaults() (faults []string) {
 		}
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
-		// A new or changed difference may be an error of our estimate of the CA's clock, which stands still while this host is suspended.
-		// So hold orders back until the CA's clock has been read again.
+		// The CA's time is an estimate: the last reading of its clock, plus the time that has passed since. The estimate falls behind while this
+		// machine is suspended. So if the skew is new or has changed, hold orders back until the CA's clock has been read again.
 		if (skew - s.skew).Abs() > toleratedSkew {
 			s.ca.suspendUntilProbed()
 		}
@@ -203,9 +208,11 @@ func (s *scheduler) findFaults() (faults []string) {
 	return faults
 }
 
-// renewalTime returns when to replace a certificate: at the stored time if there is one, and otherwise after two thirds of its lifetime.
+// renewalTime returns when to replace the certificate of a record. That is State.RenewAt if a time has been stored for this certificate,
+// and otherwise after two thirds of the certificate's lifetime.
 func renewalTime(r *replica.Record) time.Time {
-	if r.State.RenewFor == r.Issued.Number { // the stored time belongs to the current certificate
+	// Issued.Number identifies the current certificate, and RenewFor is the number of the certificate for which RenewAt was stored.
+	if r.State.RenewFor == r.Issued.Number {
 		return r.State.RenewAt
 	}
 	leaf := r.Leaf()
@@ -233,8 +240,9 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	// After a change of the configured CA, replace the certificate at once. This host's setting must be the newer one. Otherwise two
-	// hosts with different settings would keep replacing each other's certificates.
+	// After a change of the configured CA, replace the certificate at once. But do so only if this host's CA setting is newer than that of the
+	// host that ordered the certificate (Issued.By). Otherwise two hosts with different settings would keep replacing each other's
+	// certificates.
 	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
 		return true
 	}
@@ -251,8 +259,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	return now.Sub(orderedAt) >= minAge
 }
 
-// isInBackoff reports whether a name must still wait after a failed order. The wait ends early if the administrator has since
-// switched to another CA. Hosts may disagree about the CA, so this host's setting must be newer than that of the record's writer.
+// isInBackoff reports whether a name must still wait after a failed order.
 func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if !now.Before(r.State.RetryAt) {
 		return false
@@ -260,12 +267,14 @@ func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
+	// The order has failed at another CA than the one that this host uses. If the administrator has switched CAs since, the backoff ends
+	// early. But this host may be the one with the outdated setting, so compare it with the host that recorded the failure (State.Writer).
 	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
 func (s *scheduler) isCutOffFrom(host string) bool {
-	// Without a direct channel, hosts exchange records only through the cluster's Secrets.
+	// cfg.Group is the direct channel between the hosts. Without it, they exchange records only through the cluster's Secrets.
 	if s.cfg.Group == nil && s.cfg.Cluster != nil {
 		_, err := s.cfg.Cluster.ReadStatus()
 		return err != nil && host != s.cfg.Host
@@ -276,7 +285,7 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 // isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
 func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	lockHolder := r.State.LockHolder
-	// No other live host holds the lock, so only this host's own orders count.
+	// If no other live host holds the lock, only this host's own orders count.
 	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
 		delete(s.seenLocks, r.Name)
 		s.mu.Lock()
@@ -284,9 +293,11 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 		_, isRunning := s.openOrders[r.Name]
 		return isRunning
 	}
-	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
+	// Another host holds the lock. Measure the timeout from when this host first saw the lock, so that the other host's clock does not matter.
+	// A different State.Started means a new order, which restarts the timeout.
 	if !s.seenLocks[r.Name].orderStarted.Equal(r.State.Started) {
 		s.seenLocks[r.Name] = seenLock{orderStarted: r.State.Started, firstSeen: time.Now()}
 	}
+	// The lock lasts as long as the longest possible order, plus one request to the CA.
 	return time.Since(s.seenLocks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
 }

@@ -15,9 +15,10 @@ import (
 	"headgate/config"
 )
 
-// stallWatch ends an order whose challenge has failed although the CA keeps it open. RFC 8555 section 8.2 allows a CA to do that while
-// it retries. Vault retries for minutes, and step-ca never closes the challenge. The ACME client library, acmez, would poll until the
-// order's deadline, and does not report the challenge's error, so the watch reads that error from the CA's responses.
+// stallWatch ends an order whose challenge has failed although the CA keeps it open. RFC 8555 section 8.2 allows a CA to keep a challenge
+// open while it retries. Among ACME servers, Vault retries for minutes, and step-ca never closes the challenge. The ACME client library,
+// acmez, would poll until the order's deadline, and would not report the challenge's error. So the watch reads that error directly from the
+// CA's responses.
 type stallWatch struct {
 	timeout     time.Duration // how long a challenge may stay open after its first error
 	cancelOrder context.CancelCauseFunc
@@ -57,7 +58,8 @@ func (w *stallWatch) inspect(response *http.Response) {
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(head), response.Body), response.Body}
 
-	// The response is a challenge, or an authorization with its challenges.
+	// The response may be a single challenge, or an authorization with a list of challenges. object can decode both forms, because an
+	// authorization has a status too.
 	type challenge struct {
 		Status string       `json:"status"`
 		Error  acme.Problem `json:"error"`
@@ -70,7 +72,7 @@ func (w *stallWatch) inspect(response *http.Response) {
 		return
 	}
 	if object.Status != acme.StatusPending && object.Status != acme.StatusProcessing {
-		w.stopTimer()
+		w.stopTimer() // nothing is open, so nothing can stall
 		return
 	}
 	for _, c := range append(object.Challenges, object.challenge) {

@@ -57,7 +57,7 @@ func (m *Manager) blockingReason(r *replica.Record) string {
 		return stagingNote
 	}
 	// postponeReasons holds the reason why this host delays an order, such as a quota.
-	if r.State.FailedCA != m.cfg.Directory() {
+	if r.State.FailedCA != m.cfg.Directory() { // there is no failure, or it happened at another CA
 		return m.postponeReasons[r.Name]
 	}
 	return cmp.Or(m.postponeReasons[r.Name], r.State.Failure)
@@ -84,7 +84,8 @@ func (m *Manager) describe(order claim.Order) Managed {
 	if m.hasBuildResult {
 		status.Object = order.Object.String()
 	}
-	// If the error is a failed order, add the CA's link to its details. This status is for administrators; tenants do not get the link.
+	// If the error is the failure of an order, append the private link that the CA may have sent with it, for example to unpause the account.
+	// This status is for administrators. Tenants must not get the link.
 	if status.Error == r.State.Failure {
 		status.Error = failureWithLink(r.State)
 	}

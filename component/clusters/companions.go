@@ -43,13 +43,15 @@ func Companions(h *component.Host, manager *Manager) component.Component {
 }
 
 // companions runs one reconciler for each cluster that has or needs a companion. Each has its own goroutine, so an API server that
-// hangs delays no other cluster. "The home" is the cluster that defines the routes.
+// hangs delays no other cluster. Of several clusters, the one that defines the routes is called the home cluster.
 type companions struct {
 	*layers.Notifier
 	host    *component.Host
 	manager *Manager
-	pending atomic.Pointer[component.Sync] // the newest result of the daemon's sync that has not been handled yet
-	wake    chan struct{}                  // signals that pending is set
+	// pending is the result of the daemon's latest sync, which builds the routing configuration and pushes it to the proxy. It is nil once run
+	// has handled that result.
+	pending atomic.Pointer[component.Sync]
+	wake    chan struct{} // signals that pending is set
 
 	// lastServices (by cluster) and lastBackends are the inputs of the previous call of updateReconcilers, to detect changes.
 	lastServices map[string][]*snapshot.Service
@@ -66,8 +68,8 @@ type clusterReconciler struct {
 	services []*snapshot.Service
 }
 
-// Over implements layers.Layer. It adds no objects. The component is a layer only so that Notify can make the daemon rebuild its
-// configuration, and thereby call addProblems. A layer normally adds objects to the snapshot from which that configuration is built.
+// Over implements layers.Layer. A layer normally adds objects to the snapshot from which the daemon builds its configuration, but this one
+// adds none. The component is a layer only because a layer's Notify method triggers a new build, and each build calls addProblems.
 func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, complete bool) {
 	return base, true
 }
@@ -110,7 +112,7 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 	if synced.Config.Reach.Companions {
 		backends = synced.Result.Backends
 	}
-	sameBackends := companion.SameDemands(c.lastBackends, backends)
+	sameBackends := companion.SameDemands(c.lastBackends, backends) // ignores changes that do not affect companions, such as new endpoints
 	c.lastBackends = backends
 	allClusters := synced.Objects.Clusters
 	if len(allClusters) == 0 { // only one cluster is configured
@@ -122,7 +124,7 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 	previousServices := c.lastServices
 	c.lastServices = map[string][]*snapshot.Service{}
 	for _, cluster := range allClusters {
-		services := synced.Objects.Services
+		services := synced.Objects.Services // the Services of the home cluster
 		if !cluster.Home {
 			services = cluster.Objects.Services
 		}
@@ -137,8 +139,8 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 			}
 			continue
 		}
-		// The demands list the Services that have or need a companion. backends covers all clusters, and names the home "" and any other
-		// cluster by its name. Qualifier returns that form of the name.
+		// The demands list the Services of this cluster that have or need a companion. The list of backends covers all clusters, so DemandsOf
+		// needs the cluster's Qualifier to pick the right ones. The qualifier is "" for the home cluster, and the name for any other cluster.
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
 		lacksAPIServer := cluster.Home && c.host.Cluster == nil // the routes come from files, so no Service can be created
 		if len(demands) == 0 || lacksAPIServer {
@@ -162,6 +164,7 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 	c.reconcilers = active
 }
 
+// start runs a new reconciler for the named cluster in a goroutine.
 func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterReconciler {
 	settings := companion.Config{
 		Lease: rbac.From(c.host.Config).CompanionLease(), Identity: c.host.Name, Changed: c.Notify,
@@ -179,12 +182,13 @@ func (c *companions) start(ctx context.Context, name string, running *sync.WaitG
 	return reconciler
 }
 
-// observeHealth pauses the removal of companions while the home's routes or a cluster's Services may be outdated.
+// observeHealth tells each reconciler whether its input is up to date. A reconciler removes no companion while the API server of its own
+// cluster or of the home cluster is unreachable, because the Services or the routes may then be outdated.
 func (c *companions) observeHealth(status *admin.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, reconciler := range c.reconcilers {
-		// Source describes the connection to a cluster's API server. status.Source is that of the home.
+		// Source describes the connection to a cluster's API server. status.Source belongs to the home cluster.
 		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
 		reconciler.SetUpToDate(status.Source.Healthy && !unreachable)
 	}
@@ -239,7 +243,7 @@ func (r *clusterReconciler) problemOf(cluster string, service *snapshot.Service,
 	where := ""
 	if !r.isHome {
 		where = " in cluster " + cluster
-		object.UID = "" // Events are written in the home, which has no object with this UID
+		object.UID = "" // Events are written to the home cluster, which has no object with this UID
 	}
 	message := fmt.Sprintf("the companion Service %s %s%s: %s", snapshot.CompanionKey(service.Key).Name, whatHappens, where, why)
 	const noField = ""

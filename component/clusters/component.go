@@ -11,8 +11,8 @@ import (
 )
 
 // Component returns the daemon's component that spreads traffic over several Kubernetes clusters. It runs even if no clusters are
-// configured, because a reload can add some. In the temporary gateway of a command (Host.IsTemporary), it does nothing, and the Manager is
-// nil.
+// configured, because a reload can add some. Some commands start a temporary gateway (Host.IsTemporary). There, the component does nothing,
+// and the returned Manager is nil.
 func Component(h *component.Host) (component.Component, *Manager) {
 	// The "record" holds each cluster's share of the traffic. The gateway hosts exchange it under the gossip topic recordTopic.
 	m := newManager(h, h.Channel(recordTopic))
@@ -30,7 +30,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 	c.AfterSync = m.afterSync                   // runs when the proxy has accepted a new configuration
 	c.CatchUp = m.catchUp                       // lets `headgate status --wait` wait until every cluster has been read or has failed
 	c.Status = func(s *admin.Status) { s.Clusters = m.clusterStatuses() }
-	// Other gateway hosts call these handlers.
+	// Other gateway hosts call these handlers, to exchange the record and to ask whether a cluster still has traffic.
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}
 	c.Metrics = metricTable().Collector(m.Details)
 	return c, m

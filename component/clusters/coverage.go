@@ -16,7 +16,8 @@ import (
 // upstream is one port of a Service, and a backend is the part of an upstream that lies in one cluster.
 type coverage struct {
 	lastSync *component.Sync // the last pass of the reconcile loop: the Kubernetes Objects, and the Result that was built from them
-	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
+	// backends holds the backends of each upstream, by the Qualifier of their cluster. The qualifier is "" for the home cluster, which defines
+	// the routes, and the name for any other cluster.
 	backends map[model.UpstreamID]map[string]*reach.Backend
 	// upstreams lists the upstreams in sorted order, each represented by its first backend.
 	upstreams []*reach.Backend
@@ -34,8 +35,8 @@ func newCoverage(run *component.Sync) coverage {
 	return c
 }
 
-// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one.
-// Here and below, served is the entry of c.upstreams that stands for the upstream. It may belong to any cluster.
+// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one. served is the entry of c.upstreams
+// that represents the upstream, and may belong to a different cluster.
 func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backend) string {
 	b := c.backends[served.Upstream][cluster.Qualifier()]
 	if b == nil {
@@ -44,6 +45,7 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 	if !slices.ContainsFunc(b.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
 		return "no ready endpoint"
 	}
+	// why is the result if the loop below finds no usable peer. The checks before and in that loop replace it with more specific reasons.
 	why := "its pods cannot be reached; see `headgate reach`"
 	// A companion is a NodePort Service that headgate can create. This backend needs one, but has none.
 	if b.NeedsCompanion && !b.UsesCompanion {
@@ -58,7 +60,7 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 			why = "its pods are being probed"
 		case failsHealthCheck(upstream, peer.Address):
 			why = "its endpoints fail their health check"
-		default:
+		default: // a usable peer
 			return ""
 		}
 	}
@@ -81,7 +83,7 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 		switch {
 		case !cluster.Covers(key.Namespace):
 			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
-		case !cluster.Home && served.HomeOnlyReason != "":
+		case !cluster.Home && served.HomeOnlyReason != "": // only the home cluster may serve it, as with an authentication server
 			missing[key] = Missing{Service: key.String(), Why: served.HomeOnlyReason, HomeOnly: true}
 		default:
 			if why := c.whyCannotServe(cluster, served); why != "" {

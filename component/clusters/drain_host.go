@@ -46,8 +46,9 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 	return status
 }
 
-// backendAddresses returns the pod and NodePort addresses of a cluster. It includes pods that are no longer ready, because they keep
-// their connections. Each node is also listed with port 0, which is how flows with direct server return are counted.
+// backendAddresses returns the pod and NodePort addresses of a cluster. An address belongs to the cluster if its value in the map is true.
+// The result includes pods that are no longer ready, because they keep their connections. Each node is also listed with port 0, because the
+// kernel's counters report flows with direct server return under the node's IP and port 0.
 func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
@@ -58,14 +59,15 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
 	usedServices := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
-	// A backend identifies its cluster by the cluster's qualifier, which is "" for the main cluster.
+	// A backend is one Service port in one cluster. It names that cluster by its Qualifier, which is "" for the home cluster, the one that
+	// defines the routes.
 	for b := range applied.Result.Backends.All() {
 		if b.Cluster == cluster.Qualifier() {
 			usedServices[b.Service] = true
 			nodePorts[b.NodePort] = true
 		}
 	}
-	objects := cmp.Or(cluster.Objects, applied.Objects) // c.Objects is nil for the main (home) cluster
+	objects := cmp.Or(cluster.Objects, applied.Objects) // cluster.Objects is nil for the home cluster, whose objects are applied.Objects
 	for slice := range objects.EndpointSlices.All() {
 		if !usedServices[slice.Service] {
 			continue
@@ -82,8 +84,9 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 			add(node.ExternalIPs, port)
 		}
 	}
-	// The pod networks of two clusters may overlap. If the proxy's configuration assigns an address only to other clusters, exclude it.
-	// Such an address ends up as false in the map. It is true if at least one upstream has it as an endpoint (peer) in this cluster.
+	// The pod networks of two clusters may overlap, so an address found above may really lead to another cluster. For each address that the
+	// proxy uses as an endpoint (peer), the proxy's configuration decides. The address is true if at least one upstream assigns it to this
+	// cluster, and otherwise false.
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
@@ -94,7 +97,8 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 	return addresses
 }
 
-// countSockets counts the busy and the idle sockets to the given addresses. They belong to nginx and to the TCP and UDP proxy.
+// countSockets counts the busy and the idle sockets to the given addresses, and stores the counts in status. The sockets belong to nginx
+// and to the TCP and UDP proxy.
 func (m *Manager) countSockets(
 	ctx context.Context, status *HostDrain, served *model.Model, clusterName string, addresses map[netip.AddrPort]bool,
 ) error {
@@ -105,6 +109,7 @@ func (m *Manager) countSockets(
 	status.LastRequest = activity.LastRequest
 	status.LastSession = activity.LastSession
 	transports := []model.Transport{model.TCP}
+	// UDP sockets matter only if the proxy process, and not the kernel, forwards some UDP port.
 	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.KernelCanForward() }) {
 		transports = append(transports, model.UDP)
 	}

@@ -71,7 +71,7 @@ func fingerprint(clusters []*snapshot.Cluster) string {
 	case 0:
 		return ""
 	case 1:
-		return inUse[0].Name // The home serves everything. describePartner relies on this plain name.
+		return inUse[0].Name // The home cluster serves everything. describePartner relies on this fingerprint being the plain name.
 	}
 	var lines []string
 	for _, c := range inUse {
@@ -90,7 +90,7 @@ func (m *Manager) wantedFingerprint() string {
 
 // servedFingerprint returns the fingerprint of the shares that the proxy uses now.
 func (m *Manager) servedFingerprint() string {
-	if run := m.lastSync.Load(); run != nil {
+	if run := m.lastSync.Load(); run != nil { // the last configuration that the proxy has accepted
 		return fingerprint(run.Objects.Clusters)
 	}
 	if len(m.state.Load().clusters) > 0 {
@@ -114,7 +114,7 @@ func (m *Manager) groupHandler() http.Handler {
 	})
 }
 
-// adopt takes another host's record if it is newer. m.state calls mergeRecord to decide that.
+// adopt takes over another host's record if it is newer. m.state.Adopt calls mergeRecord to decide that.
 func (m *Manager) adopt(other Record) { m.state.Adopt(&state{record: other}) }
 
 // mergeRecord returns this host's state with the received record, if that record is newer. The rest of the state is local to each host.
@@ -129,10 +129,10 @@ func (m *Manager) mergeRecord(local, received *state) *state {
 	return &next
 }
 
-// exchange syncs the record with the other hosts. It returns one Partner for each host, with an error if the host does not respond or
-// does not divide the traffic as the record says.
+// exchange syncs the record with the other hosts of the group, which the code calls partners. It returns one Partner for each of them.
+// Partner.Error is set if the host does not respond, or does not divide the traffic as the record says.
 func (m *Manager) exchange(ctx context.Context) []Partner {
-	// Send this host's record to all hosts, and merge the record in each response into m.state.
+	// group.Sync sends this host's record to all hosts (Announce). It gets a state from each response (Fetch), and merges that into m.state.
 	results, err := group.Sync(ctx, m.state, group.SyncProtocol[state, response]{
 		Channel:         m.channel,
 		Announce:        group.NewCall[response](m.channel, request{Record: m.Record()}),
@@ -158,8 +158,8 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	}
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
-	// A host without a list of clusters reports "". It serves a single cluster, which is taken to be the configured home.
-	// The fingerprint of a single cluster is its name.
+	// A host whose configuration lists no clusters reports the fingerprint "". Such a host serves a single cluster, which we assume to be the
+	// home cluster of our own configuration. The fingerprint for a single cluster is its name, so use that name instead of "".
 	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
 	serves := cmp.Or(result.Response.ServedFingerprint, configuredHome)
 	if serves != m.wantedFingerprint() {
@@ -169,13 +169,14 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	return p
 }
 
-// followGroup exchanges the record periodically, which reaches the hosts that have missed a command. Without clusters, it sleeps.
+// followGroup exchanges the record periodically, so that a host that has missed a command catches up. While no clusters are configured, it
+// only waits for a reload.
 func (m *Manager) followGroup(ctx context.Context) error {
 	for {
 		var due <-chan time.Time
 		if len(m.state.Load().clusters) > 0 {
 			m.exchange(ctx)
-			_ = m.state.Flush() // the status reports a record that is not saved
+			_ = m.state.Flush() // retries a failed save of the record; the status reports if it is still not saved
 			due = tick.After(exchangeInterval)
 		}
 		select {
@@ -205,11 +206,11 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	}
 	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name
-	// When a host removes a cluster from its configuration, it drops that cluster from its copy of the record, and counts that in
-	// ForgottenClusters. The count refers to one version of the record, so it starts again at 0.
+	// ForgottenClusters counts the clusters that this host has dropped from its copy of the record, after they were removed from its
+	// configuration. The count only compares copies of the same version, so it starts at 0 for a new version.
 	next.ForgottenClusters = 0
-	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
-	// false.
+	// Store the new version, unless another host's record has arrived in the meantime. The callback edits a copy of the state, and modify
+	// discards that copy if the callback returns false.
 	changedConcurrently := false
 	m.modify(func(s *state) bool {
 		changedConcurrently = s.record.Version != before.Version
@@ -228,6 +229,7 @@ func (m *Manager) awaitServed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 	servedHere := func() bool { return m.servedFingerprint() == m.wantedFingerprint() }
+	// await polls this condition until it is true or ctx ends.
 	await(ctx, func() bool {
 		partners := m.exchange(ctx)
 		anyPartnerLags := slices.ContainsFunc(partners, func(p Partner) bool { return p.Error != "" })

@@ -9,9 +9,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file detects kubeconfigs that work, but point to the wrong Kubernetes cluster. That happens easily, because `headgate
-// bootstrap` uses kubectl's current context. A member is one of the configured clusters, and the home is the cluster that defines the
-// routes. A member's field endpoints holds what was last read from its cluster: the objects, and the hash of the API server's URL.
+// This file detects kubeconfigs that work, but point to the wrong Kubernetes cluster. That happens easily, because `headgate bootstrap`
+// uses kubectl's current context. The home is the cluster that defines the routes. Each configured cluster has a watcher, whose field
+// endpoints holds what was last read from that cluster: the objects, and the hash of the API server's URL.
 
 // ownerOf returns the name of the cluster whose kubeconfig has this absolute path, or "".
 func (s *state) ownerOf(kubeconfig string) string {
@@ -26,14 +26,15 @@ func (s *state) ownerOf(kubeconfig string) string {
 // digestOfServer hashes the URL of an API server. Only the hash is stored on disk, because the URL may contain a password.
 func digestOfServer(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(url))) }
 
-// VetKubeconfig returns an error if a cluster's kubeconfig has changed to point to the API server of another configured cluster. For
-// the home, that would replace all routes and access rules, without the safety checks of `headgate clusters home`.
+// VetKubeconfig returns an error if the kubeconfig at path has changed to point to the API server of another configured cluster. server is
+// the URL that the file names now. For the home, such a change would replace all routes and access rules, without the safety checks of
+// `headgate clusters home`.
 func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
 	fileOwner := s.watchers[s.ownerOf(path)]
 	if fileOwner == nil {
-		return nil // The file belongs to no member.
+		return nil // The file belongs to no watched cluster.
 	}
 	previousDigest := fileOwner.endpoints.Load().ServerDigest
 	if previousDigest == "" || previousDigest == digest {
@@ -48,8 +49,9 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	return nil
 }
 
-// duplicateOf detects that one cluster is configured under two names. If candidate is the same cluster as the home, or as a member that
-// was added earlier, it returns that other name. Otherwise it returns "".
+// duplicateOf detects that one cluster is configured under two names. If candidate watches the same cluster as the home, or as a cluster
+// that was added earlier, duplicateOf returns that other name. Otherwise it returns "".
+//
 // A duplicate looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
 func (s *state) duplicateOf(candidate *clusterWatcher, home string, homeObjects *snapshot.Snapshot) string {
 	objects := candidate.endpoints.Load().Objects

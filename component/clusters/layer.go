@@ -25,8 +25,8 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. A cluster whose
-// kubeconfig mistakenly points to another configured cluster gets no endpoints.
+// Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. The result is incomplete only
+// while the daemon's first build waits for the clusters to be read.
 func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s := m.state.Load()
 	if len(s.clusters) == 0 {
@@ -40,11 +40,12 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 		if c.Home {
 			continue // its objects are base itself
 		}
-		cluster := s.watchers[c.Name] // nil if the cluster is not watched
-		if cluster == nil || s.duplicateOf(cluster, home, base) != "" {
+		watcher := s.watchers[c.Name] // nil if the cluster is not watched
+		// A cluster gets no endpoints if it is not watched, or if its kubeconfig mistakenly points to another configured cluster.
+		if watcher == nil || s.duplicateOf(watcher, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
-			c.Objects = cluster.endpoints.Load().Objects
+			c.Objects = watcher.endpoints.Load().Objects
 		}
 	}
 	return &out, !m.starting.Load()
@@ -61,8 +62,8 @@ func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	}
 }
 
-// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured.
-// It prefers homeInUse, which Track takes from the latest snapshot. The fallback, HomeAmong, uses the stored choice.
+// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. That is normally homeInUse, which
+// Track sets. If homeInUse is not set yet, or is no longer configured, the record and the configuration decide.
 func (m *Manager) Home() string {
 	s := m.state.Load()
 	if home := m.homeInUse.Load(); home != nil && isListed(s.clusters, *home) {
@@ -97,8 +98,8 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 
 // stillReading names a cluster that has neither been read nor failed yet, or returns "".
 func (m *Manager) stillReading() string {
-	for name, cluster := range m.state.Load().watchers {
-		if cluster.isStillReading() {
+	for name, watcher := range m.state.Load().watchers {
+		if watcher.isStillReading() {
 			return name
 		}
 	}

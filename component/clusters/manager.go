@@ -42,12 +42,12 @@ type Manager struct {
 	watchersChanged chan struct{} // capacity 1: wakes run
 	exchangeNow     chan struct{} // capacity 1: wakes followGroup
 
-	starting  atomic.Bool                    // the first build waits until the clusters have been read
+	starting  atomic.Bool                    // set while the daemon's first build must wait for the clusters to be read
 	lastSync  atomic.Pointer[component.Sync] // the configuration that the proxy runs; nil without clusters
 	homeInUse atomic.Pointer[string]         // the cluster from which the daemon last read the routes
 }
 
-// state is never modified once it is published.
+// state holds the configured clusters, their watchers and the record. It is never modified after it has been stored in Manager.state.
 type state struct {
 	clusters     []config.Cluster
 	testNetworks []netip.Prefix // client IPs that may choose a cluster with a request header
@@ -121,16 +121,17 @@ func (m *Manager) configure(c *config.Config) {
 
 // watchersFor returns a watcher for each configured cluster. It reuses the watchers whose settings have not changed.
 func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatcher) map[string]*clusterWatcher {
-	watchers := map[string]*clusterWatcher{}
+	watchers := map[string]*clusterWatcher{} // by the cluster's name
 	for _, cluster := range c.Clusters {
 		if cluster.Kubeconfig == "" {
 			continue // The objects come from a folder of manifests, so there is nothing to watch.
 		}
 		previous := before[cluster.Name]
 		if previous != nil && previous.watchSettings == watchSettingsOf(c, cluster) { // same kubeconfig and namespaces
-			const noAgeLimit = 0 // An outdated copy of this cluster does not make the host degraded.
+			const noAgeLimit = 0 // the guard's MaxAge; outdated objects of this cluster must not make the host degraded
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
-			// The kubeconfig file may have been replaced by one for another cluster. A reload counts as the administrator's consent.
+			// The kubeconfig file may have been replaced by one that points to another cluster. The watch does not follow such a change without the
+			// administrator's consent, and a reload counts as that consent.
 			previous.source.ConfirmKubeconfig()
 			watchers[cluster.Name] = previous
 			continue
@@ -145,8 +146,8 @@ func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatche
 	return watchers
 }
 
-// modify passes a copy of the state to change. If that returns true, the copy is stored and published. A full disk does not prevent
-// the change: the status reports it, and followGroup tries again.
+// modify passes a copy of the state to change. If change returns true, the copy becomes the new state, and its record is saved. The new
+// state takes effect even if the disk is full. The status then reports the failed save, and followGroup tries it again.
 func (m *Manager) modify(change func(*state) bool) {
 	m.state.Update(func(current *state) *state {
 		next := *current
@@ -168,7 +169,7 @@ func (m *Manager) saveRecord(s *state) error {
 func (m *Manager) run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { m.awaitFirstReading(ctx) })
+	running.Go(func() { m.awaitFirstReading(ctx) }) // clears m.starting
 	stopByWatcher := map[*clusterWatcher]func(){}
 	for {
 		watchers := m.state.Load().watchers
@@ -193,14 +194,15 @@ func (m *Manager) run(ctx context.Context) error {
 	}
 }
 
-// runWatcher returns a function that stops the watcher and waits for its end.
+// runWatcher starts a watcher in a goroutine. It returns a function that stops the watcher and waits for its end.
 func (m *Manager) runWatcher(ctx context.Context, watcher *clusterWatcher, running *sync.WaitGroup) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	running.Go(func() {
 		defer close(ended)
+		// The watcher calls this function whenever the cluster's endpoints have changed.
 		watcher.run(ctx, func() {
-			if m.Home() != watcher.name { // the daemon has its own watch on the home, which triggers builds
+			if m.Home() != watcher.name { // for the home, the daemon's own watch already triggers a build
 				m.Notify()
 			}
 		})
@@ -240,6 +242,7 @@ func (m *Manager) Client(name string) kubernetes.Interface {
 func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 	all := slices.Clone(homeServers)
 	for _, watcher := range m.state.Load().watchers {
+		// Use both the addresses that the watch currently knows, and those stored with the endpoints, which may come from the cache file.
 		all = slices.Concat(all, watcher.source.APIServers(), watcher.endpoints.Load().APIServers)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)

@@ -31,12 +31,12 @@ const saveInterval = 10 * time.Second
 // clusterWatcher watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no
 // connection, lock or file with other watchers, so one failing cluster does not affect the others.
 //
-// The daemon itself watches the home cluster, which defines the routes. The home still has a watcher, so that its endpoints are
-// available at once when another cluster becomes the home.
+// The home cluster is the one that defines the routes, and the daemon has its own watch on it. The home cluster nevertheless has a
+// clusterWatcher too, so that its endpoints are available at once when another cluster becomes the home.
 type clusterWatcher struct {
 	name          string
 	kubeconfig    string
-	watchSettings string // see watchSettingsOf
+	watchSettings string // the kubeconfig path and the namespaces; if they change, a new watcher replaces this one
 	folder        string // holds the cache file
 	log           *slog.Logger
 	source        *kubewatch.Source
@@ -54,7 +54,7 @@ type endpoints struct {
 	APIServers []netip.Addr       `json:"apiServers,omitempty"`
 	// ServerDigest is a hash of the API server's URL in the kubeconfig.
 	ServerDigest string `json:"server,omitempty"`
-	// live is true if the objects come from the current watch, and false if they were cached or inherited.
+	// live is true if the objects come from the current watch. It is false if they come from the cache file or from a previous watcher.
 	live bool
 }
 
@@ -67,7 +67,8 @@ func ServersFile(stateDir, name string) string {
 	return filepath.Join(watcherFolder(stateDir, name), "api-servers.json")
 }
 
-// WatchedNamespaces returns the namespaces whose endpoints are read from a cluster, or nil for all.
+// WatchedNamespaces returns the namespaces whose endpoints are read from a cluster, or nil for all. A cluster that is configured for all
+// namespaces is still limited by the global setting `namespaces`.
 func WatchedNamespaces(c *config.Config, cluster config.Cluster) []string {
 	if slices.Contains(cluster.Namespaces, snapshot.AllNamespaces) {
 		return c.Namespaces
@@ -86,7 +87,8 @@ func (m *Manager) newWatcher(c *config.Config, cluster config.Cluster, previous 
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
 		folder: watcherFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
-	// Besides Services and endpoints, only the objects that are needed to reach the pods are read.
+	// A feature makes the watch read further kinds of objects, besides Services and endpoints. Keep only the two features that are needed to
+	// reach the pods: the addresses of the nodes, and their pod subnets.
 	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool {
 		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
 	})
@@ -123,6 +125,7 @@ func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, gua
 
 func (m *clusterWatcher) file() string { return filepath.Join(m.folder, "objects.json") }
 
+// load initializes the endpoints from the cache file. If the file is missing or damaged, the watcher starts without endpoints.
 func (m *clusterWatcher) load() {
 	stored, err := statefile.Load(m.file(), parseEndpoints)
 	if err != nil {
@@ -154,7 +157,7 @@ func (m *clusterWatcher) run(ctx context.Context, changed func()) {
 	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
-	// The source and the guard always return nil. Their faults are reported through Health.
+	// Both Run methods always return nil. Their faults show up in the methods health and problems below.
 	goroutines.Go(func() { _ = m.source.Run(ctx) })
 	goroutines.Go(func() { _ = m.lossGuard.Run(ctx) })
 	goroutines.Go(func() { m.saveLoop(ctx) })

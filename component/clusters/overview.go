@@ -37,7 +37,8 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 	return partners
 }
 
-// Details describes the clusters without asking other hosts. It checks every routed Service, so it is slower than summaries.
+// Details describes the clusters without asking other hosts. It checks for each Service whether a cluster can serve it, so it is slower
+// than the method summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
 	lastSync := m.lastSync.Load()
@@ -101,7 +102,8 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
-	// Report a kubeconfig that mistakenly leads to another configured cluster.
+	// Report a kubeconfig that mistakenly leads to another configured cluster. The check compares this cluster with the objects of the last
+	// sync, so skip it if those objects came from this very cluster, as they do right after a change of the home.
 	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
@@ -122,7 +124,8 @@ func (s *state) problemsOfRecord(saveError error) []string {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	// After a finished migration, the record may name a cluster that has since been renamed, which is not a problem.
+	// A migration is finished when the old cluster has been removed from the configuration. The record may then still name a cluster that has
+	// since been renamed, which is not a problem.
 	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}

@@ -85,9 +85,10 @@ func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Version, local.Version), cmp.Compare(r.Author, local.Author)); order != 0 {
 		return order > 0
 	}
-	// The versions are equal, but the copies can still differ. Suppose that the administrator removes green from this host's
-	// configuration by mistake, and adds it again. This host has forgotten green's share, without a new version. The other host has
-	// forgotten nothing, so its copy restores the share. That must not happen while green is still missing here.
+	// The versions are equal, but the copies can still differ, because a host drops a removed cluster without creating a new version. Suppose
+	// that the administrator removes green from this host's configuration by mistake, and then adds it again. This host has forgotten green's
+	// share. The other host has forgotten nothing, so its copy should win, and restore the share. But it must not win while green is still
+	// missing from this host's configuration.
 	wasSetByCommand := r.Version > 0
 	hasForgottenLess := r.ForgottenClusters < local.ForgottenClusters
 	hasUnknownCluster := slices.ContainsFunc(r.Order, func(name string) bool { return !isListed(clusters, name) })
@@ -96,14 +97,16 @@ func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
 
 // applyConfigChange adapts the record to a changed list of clusters.
 func (r *Record) applyConfigChange(before, next []config.Cluster) {
-	// A second cluster after a finished migration begins the next migration, to which the old home and shares must not apply.
+	// If a migration has finished and a second cluster is added, the next migration begins. The old home and shares must not apply to it, so
+	// clear them.
 	if len(next) > 1 && r.isMigrationFinished(len(before)) {
 		*r = Record{Version: r.Version, Author: r.Author, ForgottenClusters: r.ForgottenClusters}
 		return
 	}
 	for _, old := range before {
-		// After a migration to green, the administrator may remove the whole list. A host that was down meanwhile still has the old
-		// list, with blue as the home. It must learn that green is the home now, so green stays in the record.
+		// A removed cluster is normally forgotten, but the home is kept if the whole list is removed. For example, the administrator may remove
+		// the list after a migration to green. A host that was down meanwhile still has the old list, with blue as the home, and must learn from
+		// the record that green has become the home.
 		stillTheHome := len(next) == 0 && old.Name == r.Home
 		if !stillTheHome && !isListed(next, old.Name) {
 			r.forget(old.Name)
@@ -130,7 +133,7 @@ func (r *Record) forget(name string) {
 	}
 }
 
-// addNewClusters appends unknown clusters to Order. If several are new, the home comes first.
+// addNewClusters appends to Order the clusters that it does not list yet. If several are new, the configured home comes first.
 func (r *Record) addNewClusters(clusters []config.Cluster) {
 	addIfNew := func(name string) {
 		if !slices.Contains(r.Order, name) {
@@ -185,21 +188,21 @@ func (r Record) clustersWithShare() []string {
 	return slices.Compact(names)
 }
 
-// sharesIn returns the shares for a namespace, or the default shares for "". It starts with the configured weights, and applies the
-// general shift and then the namespace's shift. A shift that gives no configured cluster a weight is ignored. A cluster that was added
-// after a shift gets no weight.
+// sharesIn returns the shares for a namespace, or the default shares for "". It starts with the configured weights, then applies the shift
+// for all traffic, and then the namespace's own shift.
 func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	shares := Shares{}
 	for _, c := range clusters {
 		shares[c.Name] = c.Share()
 	}
 	for _, shiftedShares := range []Shares{r.Shares, r.NamespaceShares[namespace]} {
+		// Skip a shift that gives no configured cluster a weight. That includes the nil map, if there has been no such shift.
 		if !slices.ContainsFunc(clusters, func(c config.Cluster) bool { return shiftedShares[c.Name].Weight > 0 }) {
 			continue
 		}
 		for name, before := range shares {
 			share, isInShift := shiftedShares[name]
-			if !isInShift { // added after the shift: it gets no weight, but stays a standby if it was one
+			if !isInShift { // The cluster was added after the shift. It gets no weight, but stays a standby if it was one.
 				share.Standby = before.Standby
 			}
 			shares[name] = share

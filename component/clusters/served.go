@@ -1,7 +1,8 @@
 package clusters
 
-// This file provides data for component/servedstate, which checks whether all gateway hosts of a group serve the same state. With
-// several Kubernetes clusters, that state includes the clusters besides the home (which defines the routes), and their traffic shares.
+// This file provides data for component/servedstate, which checks whether all gateway hosts of a group serve the same state. With several
+// Kubernetes clusters, one of them is the home cluster, which defines the routes. The state then also includes the other clusters, and the
+// clusters' shares of the traffic.
 
 import (
 	"slices"
@@ -16,7 +17,7 @@ import (
 type SecondaryCluster struct {
 	Name  string
 	Watch *kubewatch.Source
-	// Failing is set while the cluster cannot be read. Holding is set while a suspicious mass deletion of its endpoints is held back.
+	// Failing is set while the cluster cannot be read. Holding is set while the loss guard holds back a mass deletion of its endpoints.
 	Failing, Holding bool
 }
 
@@ -45,8 +46,8 @@ type Division struct {
 	// RecordVersion is the version number of the record, in which the hosts of the group replicate the traffic shares and the home.
 	// It is 0 if this host does not apply that record in full.
 	RecordVersion uint64
-	// ChosenHome is the cluster that an administrator has made the home with a command, once this host takes its routes from there.
-	// Until then, it is "" and ChangingHome is set.
+	// ChosenHome is the cluster that an administrator has made the home with a command. It is set only once this host takes its routes from
+	// that cluster. Until then, ChosenHome is "" and ChangingHome is true.
 	ChosenHome   string
 	ChangingHome bool
 }
@@ -61,14 +62,15 @@ func (m *Manager) Division(applied *component.Sync) (d Division) {
 	if slices.ContainsFunc(applied.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
 		d.SharesFingerprint = servedShares
 	}
-	// This host applies the record in full if it has all the clusters that the record needs, and its proxy already uses those shares.
-	// After a finished migration, the old cluster has been removed on purpose, and does not count as missing.
+	// This host applies the record in full if it has all the clusters that the record needs, and its proxy already uses the record's shares. A
+	// migration from one cluster to another is finished when the administrator has removed the old cluster from the configuration. That
+	// cluster does not count as missing.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
 	if knowsAllClusters && servedShares == m.wantedFingerprint() {
 		d.RecordVersion = s.record.Version
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
-		d.ChangingHome = s.homeOf(applied.Objects) != s.record.Home
+		d.ChangingHome = s.homeOf(applied.Objects) != s.record.Home // homeOf names the cluster from which the routes were read
 		if !d.ChangingHome {
 			d.ChosenHome = s.record.Home
 		}

@@ -20,11 +20,12 @@ import (
 	"headgate/group"
 )
 
-// allTraffic is 100, because a shift uses percentages as weights.
+// allTraffic is 100 percent. A shift stores percentages as cluster weights, so this is also the largest weight.
 const allTraffic = config.MaxClusterWeight
 
-// Shift changes the Kubernetes clusters' shares of the traffic on all gateway hosts of the group. For example, with the clusters blue
-// and green, green=10 leaves 90% to blue. A standby cluster gets traffic only for failover.
+// Shift changes the Kubernetes clusters' shares of the traffic on all gateway hosts of the group. For example, with the clusters blue and
+// green, green=10 leaves 90% to blue. A shift can also make a cluster a standby, which gets traffic only for failover.
+//
 // Unless the shift is forced, every host first checks that no Service would lose all its endpoints.
 func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 	// The Record holds the shares, and is replicated to all hosts. Update lets the callback edit a copy, and discards it after an error.
@@ -48,13 +49,15 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 	return m.Overview(ctx), nil
 }
 
-// applyTo writes the new shares into the replicated record. A shift of all traffic also ends the shifts of single namespaces.
+// applyTo writes the new shares into the replicated record. A shift without a namespace applies to all traffic, and also removes the
+// separate shares of all namespaces.
 func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	home := r.HomeAmong(clusters) // the cluster that defines the routes
+	// effectiveClusters returns the configured clusters with the record's current shares.
 	if err := s.validate(r.effectiveClusters(clusters, home)); err != nil {
 		return err
 	}
-	var shares Shares
+	var shares Shares // stays nil for a reset, so that the weights of the configuration file apply again
 	if !s.Reset {
 		var err error
 		if shares, err = s.divide(r.sharesIn(s.Namespace, clusters)); err != nil {
@@ -70,6 +73,7 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	default:
 		r.NamespaceShares[s.Namespace] = shares
 	}
+	// LastShiftAt is zero if no shift remains in effect.
 	r.LastShiftAt = time.Time{}
 	if len(r.Shares)+len(r.NamespaceShares) > 0 {
 		r.LastShiftAt = time.Now()
@@ -77,8 +81,9 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	return nil
 }
 
+// validate rejects a shift that contradicts itself, or that does not fit the configured clusters.
 func (s Shift) validate(clusters []*snapshot.Cluster) error {
-	named := slices.Concat(slices.Sorted(maps.Keys(s.Percent)), s.Standby)
+	named := slices.Concat(slices.Sorted(maps.Keys(s.Percent)), s.Standby) // the clusters to which the shift gives a percentage or standby
 	switch {
 	case len(clusters) < 2:
 		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
@@ -110,8 +115,9 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	return nil
 }
 
-// divide gives the named clusters their shares, and splits the rest among the other clusters in proportion to their current weights. A
-// cluster without a weight gets no traffic unless it is named, because it may not be fully set up yet.
+// divide returns the shares after the shift. Each cluster that the shift names gets its percentage, or becomes a standby. The remaining
+// percentage is split among the other clusters, in proportion to their weights in before. A cluster without a weight gets no traffic unless
+// the shift names it, because it may not be fully set up yet.
 func (s Shift) divide(before Shares) (Shares, error) {
 	shares := maps.Clone(before)
 	remainingPercent := allTraffic
@@ -210,7 +216,7 @@ func firstFew(names []string) string {
 func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	call := group.NewCall[response](m.channel, request{Record: r, DryRun: true}) // a proposal is only checked, and not stored
+	call := group.NewCall[response](m.channel, request{Record: r, DryRun: true}) // with DryRun, a host checks the record without storing it
 	results, err := group.CallAll(ctx, m.channel, call)
 	if err != nil { // The hosts cannot be listed, so report the error for the group as a whole.
 		results = []group.Result[response]{{Host: wholeGroup, Err: err}}

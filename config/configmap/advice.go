@@ -56,6 +56,7 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 func (r *applier) warnAboutSurprises() {
 	c := r.Config
 	values := r.Kept.Values
+	// warnIf warns about the key if the condition holds, and if the key is in effect.
 	warnIf := func(name string, condition bool, reason problem.Reason, text string) {
 		if condition {
 			r.Warn(name, reason, text)
@@ -85,8 +86,10 @@ func (r *applier) warnAboutSurprises() {
 }
 
 // checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
-// It returns nil for other keys. A snippet may refer to definitions in http-snippet, which is taken from others.
-// Keys are processed alphabetically, so http-snippet is already known by then.
+// It returns nil for keys that are no snippets.
+//
+// A snippet may refer to definitions in http-snippet, so the check takes that key from others, the values that are accepted so far. Keys
+// are processed alphabetically, so http-snippet is accepted before location-snippet and server-snippet are checked.
 func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
 	snippets := snippet.Global{HTTP: others["http-snippet"]}
 	switch key {
@@ -100,7 +103,7 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 		return nil
 	}
 	for _, finding := range snippets.Check() {
-		if finding.FailsClosed && finding.Source == key {
+		if finding.FailsClosed && finding.Source == key { // Source is the key of the snippet that has the directive
 			return errors.New(finding.Message)
 		}
 	}
@@ -112,7 +115,7 @@ func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		switch {
-		case !slices.Contains(r.Applied, finding.Source): // the snippet does not come from the ConfigMap
+		case !slices.Contains(r.Applied, finding.Source): // Source is the snippet's key. Skip a snippet that does not come from the ConfigMap.
 		case finding.FailsClosed:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:

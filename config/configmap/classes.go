@@ -9,25 +9,25 @@ import (
 	"headgate/gateway/problem"
 )
 
-// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. It runs after the common ConfigMap has been
-// applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
-// For example, the key block-cidrs maps to the setting block.cidrs. verify tests whether nginx would accept a configuration.
+// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own, and adds the results to r. When it is called, r
+// has already applied the common ConfigMap, which serves the classes without their own. r.fileConfig is headgate.yaml alone, and r.Config
+// is headgate.yaml with the common ConfigMap applied.
 //
-// An applier starts from r.fileConfig, which is headgate.yaml. Its results are Config (the effective configuration), Kept (the accepted
-// values, saved for the next run), Applied (the keys in effect) and Problems.
+// lastGood has the values that the previous run accepted, by class name. verify tests whether nginx would accept a configuration.
 func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	var classes []*classApplier
 	for i, class := range r.fileConfig.IngressClasses {
 		if class.ConfigMap == "" || class.ConfigMap == r.fileConfig.Compat.IngressNginx.ConfigMap {
 			continue
 		}
-		ofClass := &classApplier{name: class.Name, applier: applier{
+		// Each class gets a separate applier. It starts from headgate.yaml, so the class inherits nothing from the common ConfigMap.
+		forClass := &classApplier{name: class.Name, applier: applier{
 			fileConfig: r.fileConfig, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
 			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
 		}}
-		ofClass.apply(class.ConfigMap, verify)
-		ofClass.reportConflicts(r.Config)
-		classes = append(classes, ofClass)
+		forClass.apply(class.ConfigMap, verify)
+		forClass.reportConflicts(r.Config)
+		classes = append(classes, forClass)
 	}
 	if classes == nil {
 		return
@@ -36,21 +36,24 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	r.Config.OfClass = map[string]*config.Config{}
 	r.Kept.Classes = map[string]Kept{}
 	r.AppliedToClass = map[string][]string{}
-	for _, ofClass := range classes {
-		r.Config.OfClass[ofClass.name] = &ofClass.Config
-		r.Kept.Classes[ofClass.name] = ofClass.Kept
-		r.AppliedToClass[ofClass.name] = ofClass.Applied
-		r.Problems = append(r.Problems, ofClass.Problems...)
-		// These two fields are set if a ConfigMap is missing or unreadable, and has no last good values. Keep the first such case.
+	for _, forClass := range classes {
+		// Config is the class's effective configuration. Kept has the accepted values, which become lastGood in the next run. Applied lists the
+		// ConfigMap keys that are in effect.
+		r.Config.OfClass[forClass.name] = &forClass.Config
+		r.Kept.Classes[forClass.name] = forClass.Kept
+		r.AppliedToClass[forClass.name] = forClass.Applied
+		r.Problems = append(r.Problems, forClass.Problems...)
+		// UnknownConfigMap names a ConfigMap that is missing or unreadable and has no last good values, and Unknown gives the reason. The result
+		// has room for only one such ConfigMap, so keep the first.
 		if r.Unknown == "" {
-			r.Unknown = ofClass.Unknown
-			r.UnknownConfigMap = ofClass.UnknownConfigMap
+			r.Unknown = forClass.Unknown
+			r.UnknownConfigMap = forClass.UnknownConfigMap
 		}
 		// nginx has only global block lists, so merge the lists of all classes. Dropping a list would admit clients that should be blocked.
 		block := &r.Config.Block
-		block.CIDRs = union(block.CIDRs, ofClass.Config.Block.CIDRs)
-		block.UserAgents = union(block.UserAgents, ofClass.Config.Block.UserAgents)
-		block.Referers = union(block.Referers, ofClass.Config.Block.Referers)
+		block.CIDRs = union(block.CIDRs, forClass.Config.Block.CIDRs)
+		block.UserAgents = union(block.UserAgents, forClass.Config.Block.UserAgents)
+		block.Referers = union(block.Referers, forClass.Config.Block.Referers)
 	}
 }
 
@@ -60,34 +63,39 @@ type classApplier struct {
 	name string
 }
 
-// reportConflicts warns about each setting that is global in nginx, but differs between the class and the common configuration.
-// That includes a setting that only the common ConfigMap changes.
+// reportConflicts warns about each setting that nginx has only once for all classes, but that differs between this class and the common
+// configuration. A setting also differs if the common ConfigMap changes it and the class's ConfigMap does not.
+//
+// A "key" is an entry of a ConfigMap, and it maps to one or more "settings" of headgate.yaml. For example, the key block-cidrs maps to the
+// setting block.cidrs.
 func (a *classApplier) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
 	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
 	var present, absent []string
-	for _, name := range slices.Sorted(maps.Keys(a.keys)) { // all keys that headgate knows
-		if _, inConfigMap := a.Kept.Values[name]; inConfigMap {
-			present = append(present, name)
+	for _, key := range slices.Sorted(maps.Keys(a.keys)) { // all keys that headgate knows
+		if _, inConfigMap := a.Kept.Values[key]; inConfigMap {
+			present = append(present, key)
 		} else {
-			absent = append(absent, name)
+			absent = append(absent, key)
 		}
 	}
-	for _, name := range slices.Concat(present, absent) {
-		for _, setting := range a.keys[name].Settings {
+	for _, key := range slices.Concat(present, absent) {
+		for _, setting := range a.keys[key].Settings {
+			// There is no conflict if nginx can set this per class, or if both values are equal.
 			if config.PerClass(setting) || a.Config.Text(setting) == common.Text(setting) {
 				continue
 			}
 			if setting == "modsecurity.block" && a.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
 				continue
 			}
-			// The class's value has no effect, unless it is a block list, which is merged with the others.
+			// The class's value has no effect, so remove the key from the list of keys in effect. A block list does have an effect, because
+			// applyClasses merges it into the global list.
 			if !isBlockList(setting) {
-				a.Applied = slices.DeleteFunc(a.Applied, func(applied string) bool { return applied == name })
+				a.Applied = slices.DeleteFunc(a.Applied, func(applied string) bool { return applied == key })
 			}
 			if !reported[setting] {
 				reported[setting] = true
-				a.reportConflict(name, setting, common)
+				a.reportConflict(key, setting, common)
 			}
 		}
 	}

@@ -1,8 +1,9 @@
-// Package configmap applies the settings of an ingress-nginx ConfigMap to headgate's configuration. A value in headgate.yaml ("the
-// file") always takes precedence. Keys lists all ConfigMap keys, each with the settings that it maps to, or with the reason why it has
-// no effect.
-// If somebody edits proxy-body-size from "8m" to an invalid value, its last good value, 8m, stays in effect, and a problem is
-// reported. The daemon and the commands call Apply to get the effective configuration. The only I/O is storing the last good values.
+// Package configmap applies the settings of an ingress-nginx ConfigMap to headgate's configuration. A value in headgate.yaml ("the file")
+// always takes precedence. The daemon and the commands call Apply to get the effective configuration. Keys lists all ConfigMap keys, each
+// with the settings that it maps to, or with the reason why it has no effect.
+//
+// If somebody edits proxy-body-size from "8m" to an invalid value, its last good value, 8m, stays in effect, and a problem is reported. The
+// package does no I/O, except for loading and storing the last good values.
 package configmap
 
 import (
@@ -39,8 +40,9 @@ type Result struct {
 // Verify returns an error if nginx would reject a configuration.
 type Verify func(config.Config) error
 
-// VerifyTLS wraps try so that it runs only if the ciphers or curves have changed. They are the only settings that headgate cannot
-// validate without nginx.
+// VerifyTLS wraps try so that it runs only if the ciphers or curves have changed. They are the only settings that headgate cannot validate
+// without nginx. accepted has the TLS settings that nginx is known to accept, and the returned function updates it after each successful
+// try.
 func VerifyTLS(accepted config.TLS, try Verify) Verify {
 	return func(c config.Config) error {
 		if c.TLS.Ciphers == accepted.Ciphers && c.TLS.Curves == accepted.Curves {
@@ -58,9 +60,9 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 // If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
 func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
 	r := &applier{fileConfig: file, snapshot: s, lastGood: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
-	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
-	r.applyClasses(last.Classes, verify)
-	r.recordPortConfigMaps(last.Ports) // also saves the ConfigMaps of TCP and UDP ports
+	r.apply(file.Compat.IngressNginx.ConfigMap, verify) // the common ConfigMap
+	r.applyClasses(last.Classes, verify)                // the ConfigMaps of single Ingress classes
+	r.recordPortConfigMaps(last.Ports)                  // saves the ConfigMaps of TCP and UDP ports as last good versions
 	slices.SortFunc(r.Problems, problem.Compare)
 	return r.Result
 }
@@ -82,6 +84,8 @@ func (r *applier) apply(configMap string, verify Verify) {
 
 // Restore rebuilds the result of the last Apply from the stored values. It is used at startup, before the cluster has been read.
 func Restore(file config.Config, kept Kept) Result {
+	// The snapshot is empty, so every ConfigMap counts as missing, and its last good values apply. Discard the problems about that, and keep
+	// the stored ConfigMaps of ports, which Apply drops as deleted.
 	r := Apply(file, &snapshot.Snapshot{}, kept, nil)
 	r.Problems = nil
 	r.Kept.Ports = kept.Ports
@@ -91,8 +95,8 @@ func Restore(file config.Config, kept Kept) Result {
 // Inputs returns the subset of s that Apply reads, and the sorted names of the ConfigMaps that Apply looks for.
 // It uses only the sections compat and ingressClasses of the file.
 func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []snapshot.Key) {
-	wanted := file.ConfigMaps()
-	settings := file.SettingsConfigMaps()
+	wanted := file.ConfigMaps()           // all ConfigMaps that the file names
+	settings := file.SettingsConfigMaps() // only those with ingress-nginx settings, and not those of TCP and UDP ports
 	for _, name := range settings {
 		key, _ := config.ParseKey(name)
 		found := s.ConfigMap(key)
@@ -114,7 +118,7 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 			inputs.ConfigMaps = append(inputs.ConfigMaps, found)
 		}
 	}
-	// Keep the source's errors about unreadable ConfigMaps of settings.
+	// A fault is an error from reading the objects. Keep the faults that explain why a ConfigMap with settings is unreadable.
 	for _, f := range s.Faults {
 		if f.Kind == "ConfigMap" && slices.Contains(settings, f.Key.String()) && !f.Warning {
 			inputs.Faults = append(inputs.Faults, f)
@@ -150,14 +154,15 @@ func (r *applier) read(name snapshot.Key, verify Verify) {
 			r.replaceRejectedValues(verify)
 		}
 	}
-	r.Config = r.overlay(r.Kept)
-	r.reportOverrides()    // about the keys that headgate.yaml overrides
-	r.warnAboutSurprises() // about the keys that apply, but may not do what their author expects
-	r.checkSnippets()
+	r.Config = r.overlay(r.Kept) // headgate.yaml plus the accepted values
+	r.reportOverrides()          // about the keys that headgate.yaml overrides
+	r.warnAboutSurprises()       // about the keys that apply, but may not do what their author expects
+	r.checkSnippets()            // about the nginx directives in snippets that headgate cannot translate
 }
 
-// withDraftRestrictions returns the ConfigMap's data. If its newest manifest is invalid, found is the last good version and Draft is
-// the invalid version. The draft's access restrictions still apply, so that a typo cannot suppress a new restriction.
+// withDraftRestrictions returns the ConfigMap's data. If the ConfigMap comes from a manifest whose newest version is invalid, found is the
+// last good version, and found.Draft has the readable parts of the invalid version. The draft's access restrictions are then added to the
+// data, so that a typo elsewhere in the manifest cannot suppress a new restriction.
 func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]string {
 	draft, has := found.Draft.(*snapshot.ConfigMap)
 	if !has {
@@ -174,7 +179,7 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 }
 
 // fallBackToLastGood uses the last good values for a missing or unreadable ConfigMap, and reports the problem.
-// placeholder is nil if the source has no such ConfigMap.
+// placeholder is the snapshot's entry for an unreadable ConfigMap, or nil if the snapshot has no entry.
 func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	r.Kept = r.lastGood
 	// Find out whether the ConfigMap exists but cannot be read. `unreadable` stays empty if it does not exist.
@@ -198,7 +203,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 	case r.lastGood.servedWithoutConfigMap: // this host has already served traffic without ever seeing it
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
 			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
-	default:
+	default: // it does not exist, and this host is new
 		advice := "create it, or move its settings into headgate.yaml and remove " + r.namedBy
 		r.Unknown = "it does not exist; " + advice
 		r.UnknownConfigMap = name.String()
@@ -227,7 +232,9 @@ func (r *applier) acceptEntry(name, value string) {
 	if err == nil {
 		err = key.validate(value)
 	}
-	// A snippet of nginx configuration can make all paths fail closed. Treat it as invalid if a harmless previous version can replace it.
+	// A snippet of nginx configuration that headgate cannot translate can make all paths fail closed. If the previous version of the snippet
+	// did not do that, treat the new version as invalid, so that the previous one stays in effect. The check passes for keys that are no
+	// snippets.
 	previous, hasPrevious := r.lastGood.Values[name]
 	if err == nil && hasPrevious {
 		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.lastGood.Values) == nil
@@ -242,12 +249,14 @@ func (r *applier) acceptEntry(name, value string) {
 	r.Kept.Values[name] = value
 }
 
-// substitute replaces an invalid value by its last good value, and reports the problem. Without a last good value, an ordinary key
-// gets its default. But an access restriction is not simply dropped: authentication fails closed, and a list keeps its valid entries.
+// substitute replaces an invalid value by its last good value, and reports err as a problem. check tests whether a replacement is valid.
+//
+// Without a last good value, an ordinary key gets its default. But an access restriction is not simply dropped: authentication fails
+// closed, and a list keeps its valid entries.
 func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
-	meanwhile := "the default applies"
-	// Broken lists the access restrictions that had no good value. What was stored for them is a stopgap, and no last good value.
+	meanwhile := "the default applies" // the end of the message; it stays if no case below matches
+	// For a key in Broken, the stored value is only the valid part of an invalid list, so it does not count as a last good value.
 	last, found := r.lastGood.Values[key.Name]
 	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
 	switch {
@@ -256,7 +265,8 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 	case hasLastGood && check(last) == nil:
 		r.Kept.Values[key.Name] = last
 		meanwhile = "its last good value applies"
-	case isGlobalSnippet(key.Name) && key.validate(value) == nil: // only nginx rejects it; replaceRejectedValues puts it back
+	// A snippet that passes headgate's own validation was rejected only by nginx. replaceRejectedValues stores it again afterwards.
+	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
 		meanwhile = "each Ingress keeps its last good version, or answers 503"
 	case key.restriction == authentication:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
@@ -281,6 +291,7 @@ func (r *applier) replaceRejectedValues(verify Verify) {
 	requested := r.Kept.Values
 	r.Kept.Values = map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(requested)) {
+		// check verifies one value of this key, together with the values that have been accepted so far.
 		check := func(value string) error {
 			values := maps.Clone(r.Kept.Values)
 			values[name] = value
@@ -292,6 +303,7 @@ func (r *applier) replaceRejectedValues(verify Verify) {
 			r.Kept.Values[name] = requested[name]
 		}
 	}
+	// Put back the snippets for which substitute has found no replacement.
 	for name, value := range requested {
 		if _, kept := r.Kept.Values[name]; !kept && isGlobalSnippet(name) {
 			r.Kept.Values[name] = value // dropping a snippet would also drop its access restrictions

@@ -56,10 +56,11 @@ func keysByName() map[string]Key {
 // noneSetByAdmin is the predicate that lets applyTo overwrite every setting.
 func noneSetByAdmin(string) bool { return false }
 
-// applyTo converts the key's entry in values and stores it in c. It skips the settings that the administrator has set explicitly.
+// applyTo converts the key's value, which it looks up in the ConfigMap data `values`, and stores the result in c. It skips the settings for
+// which isSetByAdmin is true, because a value in headgate.yaml takes precedence.
 func (k Key) applyTo(c *config.Config, values map[string]string, isSetByAdmin func(string) bool) error {
 	if k.convert == nil {
-		return nil // another release saved this key, and this release does not support it
+		return nil // the key comes from the last good values of another release, and this release does not support it
 	}
 	converted, err := k.convert(values[k.Name], values)
 	if err != nil || converted == nil {
@@ -67,12 +68,12 @@ func (k Key) applyTo(c *config.Config, values map[string]string, isSetByAdmin fu
 	}
 	for i, setting := range k.Settings {
 		settingValues := converted
-		if len(k.Settings) > 1 {
+		if len(k.Settings) > 1 { // the converter has returned one string for each setting
 			settingValues = converted[i : i+1]
 		}
 		if !isSetByAdmin(setting) {
 			err = errors.Join(err, c.Set(setting, settingValues...))
-			c.MarkExplicit(setting) // a ConfigMap value counts as explicit even if it equals the default
+			c.MarkExplicit(setting) // for some settings, writing the default value has another effect than leaving the setting out
 		}
 	}
 	return err
@@ -94,8 +95,8 @@ func (k Key) validate(value string) error {
 	return nil
 }
 
-// salvage returns the valid entries of an invalid list. If these entries are still rejected together, because the list is too long, it
-// drops a tenth at a time from the end. An allow-list without any valid entry fails closed.
+// salvage returns the valid entries of an invalid list, as judged by check. The valid entries may still be rejected together, because the
+// list is too long. salvage then drops a tenth at a time from the end. An allow-list without any valid entry fails closed.
 func (k Key) salvage(value string, check func(string) error) string {
 	entries := splitWords(value)
 	if k.restriction == patternList {
@@ -127,6 +128,7 @@ func validEntries(list []string, valid func([]string) bool) []string {
 // clientIPTrustKeys returns the enabled ConfigMap keys that let a proxy in front of headgate supply the client IP.
 // It omits the keys that headgate.yaml (file) overrides.
 func clientIPTrustKeys(values map[string]string, file config.Config) []string {
+	// Start with all three keys, and delete those that are off or overridden.
 	return slices.DeleteFunc([]string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}, func(name string) bool {
 		if !isOn(values[name]) {
 			return true

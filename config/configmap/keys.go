@@ -65,8 +65,8 @@ func testedBy(test string, keys ...Key) []Key {
 	return keys
 }
 
-// These two tests cover the keys that have no test of their behaviour. settingTest checks that a key changes its setting.
-// directiveTest checks that a key reaches the nginx.conf of a running proxy.
+// Most keys have a test that sends requests to check their behaviour. The other keys are covered by one of these two tests. settingTest
+// checks that a key changes its setting. directiveTest checks that a key reaches the nginx.conf of a running proxy.
 const (
 	settingTest   = "TestKeysReachTheirSettings"
 	directiveTest = "TestConfigMapDirectives"

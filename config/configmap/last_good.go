@@ -24,8 +24,8 @@ type Kept struct {
 	// Ports are the ConfigMaps of TCP and UDP services, as they were last read.
 	Ports []*snapshot.ConfigMap `json:"ports,omitempty"`
 
-	// servedWithoutConfigMap is set if this host has already served without ever having read the ConfigMap, as releases up to 0.4 did.
-	// For such a host, a missing ConfigMap is only a warning. A new host would serve nothing until the ConfigMap exists.
+	// servedWithoutConfigMap is set if this host has already served traffic although it has never read the ConfigMap. Releases up to 0.4
+	// allowed that. For such a host, a missing ConfigMap is only a warning. A new host serves nothing until the ConfigMap exists.
 	servedWithoutConfigMap bool
 }
 
@@ -41,7 +41,8 @@ func Load(c config.Config) (Kept, error) {
 	if stored == nil || err != nil {
 		return Kept{}, err
 	}
-	// The daemon writes the file only when it applies a configuration. So a file without a ConfigMap shows that it has served without one.
+	// The daemon writes the file only when it applies a configuration. So if the file exists but names no ConfigMap, the daemon has served
+	// traffic without one.
 	k := *stored
 	k.servedWithoutConfigMap = k.ConfigMap == ""
 	for name, class := range k.Classes {
@@ -69,19 +70,19 @@ func (k Kept) ReplaceUnreadablePorts(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return s
 }
 
-// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from
-// last and reports a problem.
+// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept, which becomes the next run's last good values. If
+// such a ConfigMap is unreadable in r.snapshot, it records the version from last instead, and reports a problem.
 func (r *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
-	completed := Kept{Ports: last}.ReplaceUnreadablePorts(r.snapshot)
+	repaired := Kept{Ports: last}.ReplaceUnreadablePorts(r.snapshot)
 	r.Kept.Ports = nil
 	for _, name := range r.fileConfig.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
 		key, _ := config.ParseKey(name)
-		found := completed.ConfigMap(key)
+		found := repaired.ConfigMap(key)
 		if found == nil || found.Unreadable != "" { // deleted, or unreadable without a last good version
 			continue
 		}
 		r.Kept.Ports = append(r.Kept.Ports, found)
-		if why := r.snapshot.ConfigMap(key).Unreadable; why != "" { // found is the last good version
+		if why := r.snapshot.ConfigMap(key).Unreadable; why != "" { // the original is unreadable, so found is the last good version
 			r.Problems = append(r.Problems, problem.Problem{
 				Object: problem.ObjectOf("ConfigMap", &found.Meta), Reason: problem.InvalidConfigMap,
 				Message: "it cannot be read: " + why + "; until then its last ports are served",

@@ -71,6 +71,7 @@ func toPatterns(value string, _ map[string]string) ([]string, error) {
 	return entries, nil
 }
 
+// unescape resolves the backslash escapes of a string in nginx.conf. For example, \" becomes ".
 func unescape(text string) string {
 	return strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t").Replace(text)
 }
@@ -88,7 +89,7 @@ func toNetworks(value string, _ map[string]string) ([]string, error) {
 	}
 	for i, entry := range entries {
 		prefix, err := netip.ParsePrefix(entry)
-		// If the entry is a plain address, replace the result and the error above with a prefix of full length.
+		// A plain address is not valid as a prefix. In that case, overwrite prefix and err with the /32 or /128 prefix of the address.
 		if addr, addrErr := netip.ParseAddr(entry); addrErr == nil {
 			prefix, err = addr.Prefix(addr.BitLen())
 		}
@@ -204,7 +205,7 @@ func toCiphers(value string, _ map[string]string) ([]string, error) {
 	return []string{strings.Join(ciphers, ":")}, nil
 }
 
-// toTLSProtocols converts a list of protocol versions, and drops the versions that OpenSSL no longer supports.
+// toTLSProtocols converts a list of protocol versions, and drops SSLv2 and SSLv3, which current OpenSSL builds do not support.
 func toTLSProtocols(value string, all map[string]string) ([]string, error) {
 	entries, err := toList(value, all)
 	return slices.DeleteFunc(entries, func(p string) bool { return p == "SSLv2" || p == "SSLv3" }), err
@@ -268,7 +269,8 @@ func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 	return text.String(), nil
 }
 
-// engineOrComment matches a SecRuleEngine directive, whose mode it captures, or a comment line.
+// engineOrComment matches a SecRuleEngine directive and captures its mode, such as "On". It also matches a comment line, and then captures
+// nothing.
 var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
 
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
@@ -302,7 +304,7 @@ func toCollectorURL(_ string, all map[string]string) ([]string, error) {
 
 // toSamplingPercent combines otel-sampler and otel-sampler-ratio into a percentage, such as "12.5%".
 func toSamplingPercent(_ string, all map[string]string) ([]string, error) {
-	ratio, err := strconv.ParseFloat(cmp.Or(all[otelRatio], "0.01"), 64)
+	ratio, err := strconv.ParseFloat(cmp.Or(all[otelRatio], "0.01"), 64) // without the key, 1% of the requests are sampled
 	if err != nil || ratio < 0 || ratio > 1 {
 		return nil, fmt.Errorf("%s is not a ratio; write 0 to 1", problem.Quote(all[otelRatio]))
 	}
@@ -311,10 +313,11 @@ func toSamplingPercent(_ string, all map[string]string) ([]string, error) {
 		ratio = 1
 	case "AlwaysOff":
 		ratio = 0
-	case "TraceIdRatioBased", "":
+	case "TraceIdRatioBased", "": // the ratio applies as it is
 	default:
 		return nil, fmt.Errorf("%s is not a sampler; write AlwaysOn, AlwaysOff or TraceIdRatioBased", problem.Quote(all[otelSampler]))
 	}
+	// Format the number without trailing zeros: "12.5000" becomes "12.5", and "100.0000" becomes "100".
 	percent := fmt.Sprintf("%.4f", 100*ratio)
 	percent = strings.TrimRight(percent, "0")
 	percent = strings.TrimSuffix(percent, ".")

@@ -164,8 +164,9 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 	if known && len(spec.Selector) == 0 {
 		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
-	workloads := p.podsOf(service.Namespace, spec, port)
-	// A verdict says whether a workload's pods admit the edge hosts, with no < unknown < yes. The lowest verdict of all workloads counts.
+	workloads := p.podsOf(service.Namespace, spec, port) // the labels and the target port of each workload that the Service selects
+	// A verdict says whether a workload's pods admit the edge hosts. Its values are ordered no < unknown < yes. Keep the lowest verdict of all
+	// workloads.
 	strictest := verdict{admits: yes}
 	for _, pods := range workloads {
 		if v := p.evaluate(service.Namespace, pods); v.admits < strictest.admits {

@@ -15,7 +15,7 @@ import (
 // This file evaluates standard Kubernetes NetworkPolicies, to find out whether the edge hosts (the machines that run headgate) may
 // connect to a Service's pods. The input can be incomplete, so the result can be unknown.
 
-// tristate is a truth value that may be unknown. The operators below rely on the order of the values.
+// tristate is a truth value that may be unknown. The methods below rely on the order no < unknown < yes.
 type tristate int
 
 const (
@@ -38,16 +38,17 @@ func tristateOf(value bool) tristate { //nolint:revive // flag-parameter: this c
 // targetPods describes the pods of one workload behind a port of a Service.
 type targetPods struct {
 	labels labels.Set
-	// hasTemplate is false if the input lacks the workload's pod template. The pods may then have more labels than the Service selects,
-	// and either the name or the number of their port is unknown.
+	// hasTemplate is false if the input lacks the workload's pod template. Only the Service is known then. labels holds just the Service's
+	// selector, and the pods may have more labels. Also, only one of portNumber and portName is set, as in the Service's targetPort.
 	hasTemplate bool
 	portNumber  int32
 	portName    string
 	protocol    corev1.Protocol
 }
 
-// podsOf returns an entry for each workload that a Service selects. If the input has no such workload, it returns a single entry that
-// is derived from the Service alone. spec is empty if the input lacks the Service.
+// podsOf returns an entry for each workload that a Service selects. If the input has no such workload, it returns a single entry that is
+// derived from the Service alone. spec is the Service's spec, and is empty if the input lacks the Service. port is the Service port to
+// which the edge hosts connect.
 func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) (all []targetPods) {
 	target := targetPods{labels: spec.Selector, protocol: corev1.ProtocolTCP}
 	if port.UDP {
@@ -102,7 +103,7 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 	requirements, _ := selector.Requirements()
 	result := yes
 	for _, requirement := range requirements {
-		// Without a pod template, a label that the Service does not select may or may not exist.
+		// Without a pod template, only the labels of the Service's selector are known. The pods may or may not have any other label.
 		if p.hasTemplate || p.labels.Has(requirement.Key()) {
 			result = result.and(tristateOf(requirement.Matches(p.labels)))
 		} else {
@@ -134,6 +135,7 @@ func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 		}
 		return tristateOf(first <= p.portNumber && p.portNumber <= last)
 	}
+	// The rule gives the port by name while only its number is known, or the other way round.
 	return unknown
 }
 
@@ -160,8 +162,11 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 	return result
 }
 
-// evaluateHost decides whether one edge host may connect. It may if some policy that selects the pods allows it, or if no policy selects
-// the pods without allowing it. suspects names the policies of the second kind, including those that only might be.
+// evaluateHost decides whether one edge host may connect. It may connect in two cases:
+//   - Some policy selects the pods and allows the host (someAllows).
+//   - No policy isolates the pods from the host. A policy does so if it selects the pods, but does not allow the host (someIsolates).
+//
+// suspects names the policies that isolate the pods, or that might.
 func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.Addr) (mayConnect tristate, suspects []string) {
 	someAllows, someIsolates := no, no
 	for _, policy := range p.standard[namespace] {
@@ -209,7 +214,7 @@ func ipBlockContains(block *networkingv1.IPBlock, edge netip.Addr) tristate {
 		return no
 	case edge.IsValid():
 		return tristateOf(contains(block.CIDR) && !slices.ContainsFunc(block.Except, contains))
-	case block.CIDR == "0.0.0.0/0" && len(block.Except) == 0:
+	case block.CIDR == "0.0.0.0/0" && len(block.Except) == 0: // the address is unknown, but the block allows every IPv4 address
 		return yes
 	}
 	return unknown

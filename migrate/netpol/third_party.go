@@ -37,7 +37,7 @@ func parseThirdPartyPolicy(kind Kind, key snapshot.Key, manifest []byte) thirdPa
 	}
 	var decoded struct {
 		Spec  *thirdPartySpec  `json:"spec"`
-		Specs []thirdPartySpec `json:"specs"`
+		Specs []thirdPartySpec `json:"specs"` // a Cilium policy may have a list of specs instead of one
 	}
 	if json.Unmarshal(manifest, &decoded) == nil {
 		policy.specs = decoded.Specs

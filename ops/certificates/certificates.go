@@ -68,7 +68,7 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	}
 	hosts := make(map[model.CertificateID][]model.HostName, len(all))
 	for _, h := range m.Hosts {
-		if h.TLS || h.Certificate != "" {
+		if h.TLS || h.Certificate != "" { // the host is served over HTTPS
 			id := cmp.Or(h.Certificate, m.Settings.DefaultCertificateOf(h.Class), GeneratedID)
 			hosts[id] = append(hosts[id], h.Name)
 		}

@@ -4,8 +4,8 @@
 // The daemon reports its applied state and its options (see Applied). The caller uses them to repeat the daemon's build in its own
 // process, so a comparison changes nothing.
 //
-// The daemon pushes its routing state to nginx as objects. Each has a name, called a pointer (such as "host/shop.test"), and a JSON
-// body. Secrets in a body never leave the daemon, and are compared by their hashes.
+// The daemon pushes its routing state to nginx as objects. Each object has a JSON body and a name, such as "host/shop.test". The code calls
+// that name a pointer. Secrets in a body never leave the daemon, and are compared by their hashes.
 package diff
 
 import (

@@ -18,8 +18,8 @@ import (
 func FetchApplied(ctx context.Context, runtimeDir string) (Applied, error) {
 	// PreviewSettings is a function, so it is not part of the JSON. It asks the daemon which settings a changed ConfigMap would produce.
 	applied := Applied{PreviewSettings: remotePreview(runtimeDir)}
-	const allObjects = ""
-	body, err := admin.FetchApplied(ctx, runtimeDir, allObjects)
+	const summaryOnly = "" // the name of an object would fetch that object instead
+	body, err := admin.FetchApplied(ctx, runtimeDir, summaryOnly)
 	if err != nil {
 		return applied, err
 	}

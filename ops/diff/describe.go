@@ -16,7 +16,8 @@ import (
 // This file turns two versions of an object that is pushed to nginx (a host, an upstream, a certificate and so on) into the
 // "+", "-" and "~" lines of `headgate diff`. Each object has a key, such as "host/shop.test".
 // luastate.Describe splits an object into parts, such as the paths of a host, and each part has a list of settings.
-// Secrets in the values have been replaced by digests, which can be compared. redact.WithoutDigests hides these for display.
+// Secrets in the values have been replaced by digests, so that they can still be compared. redact.WithoutDigests hides the digests before a
+// line is shown.
 
 // object is a pushed object in the JSON form that luastate.Redacted produces.
 type object struct {
@@ -101,7 +102,7 @@ const unknownFields = "~ fields that this version of headgate does not know"
 // for a removed object. The part without a name holds the settings of the object itself.
 func diffParts(before, after []luastate.Part) []string {
 	lines := []string{}
-	unmatched := map[string]luastate.Part{}
+	unmatched := map[string]luastate.Part{} // the parts of before, by name; after the next two loops, only the removed parts remain
 	for _, part := range before {
 		unmatched[part.Name] = part
 	}
@@ -142,8 +143,9 @@ func diffParts(before, after []luastate.Part) []string {
 	return lines
 }
 
-// commonPartOrder joins the names of the parts whose order matters, such as regex paths, if they also occur in others.
-// For the versions [a, b, c] and [a, c], both calls give "a\nc", so removing b does not count as reordering.
+// commonPartOrder describes the order of the parts whose order matters, such as regex paths, by joining their names. It includes only the
+// parts that also occur in others. So for the versions [a, b, c] and [a, c], the result is "a\nc" in both directions, and removing b does
+// not count as reordering.
 func commonPartOrder(parts, others []luastate.Part) string {
 	inOthers := map[string]bool{}
 	for _, part := range others {
@@ -186,7 +188,7 @@ func (c settingChange) hidden() bool {
 // changedSettings returns the settings that differ, in the order of after, followed by the removed settings. It skips a setting that
 // exists in only one version and has its default value there.
 func changedSettings(before, after filter.Settings) []settingChange {
-	unmatched := map[string]filter.Setting{}
+	unmatched := map[string]filter.Setting{} // the settings of before, by name; after the loop over after, only the removed ones remain
 	for _, s := range before {
 		unmatched[s.Name] = s
 	}

@@ -37,15 +37,16 @@ type Daemon interface {
 	CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error)
 }
 
-// Compare builds the manifests in folders as the daemon would, and compares the result with the daemon's current state. Like the
-// daemon, it adds the plugins, the manifests stored by `headgate apply` and the ACME certificates. An error means that nothing could
-// be compared, for example because a folder cannot be read.
+// Compare builds the manifests in folders as the daemon would, and compares the result with current, the state that the daemon has applied
+// to nginx. Like the daemon, Compare adds the plugins, the manifests stored by `headgate apply` and the ACME certificates. An error means
+// that nothing could be compared, for example because a folder cannot be read.
 func Compare(ctx context.Context, current Applied, folders []string, daemon Daemon, now time.Time) (diffreport.Report, error) {
 	objects, err := readManifests(current, folders, now)
 	if err != nil {
 		return diffreport.Report{}, err
 	}
-	objects = pluginfolder.Read(ctx, current.PluginDir, current.StateDir, objects)
+	objects = pluginfolder.Read(ctx, current.PluginDir, current.StateDir, objects) // adds the plugins
+	// Manifest folders do not contain the endpoints of other clusters, so take them from the daemon.
 	objects.Clusters = current.Clusters
 	objects.ClusterTestNetworks = current.ClusterTestNetworks
 	store, storeErr := manifeststore.Open(current.StateDir)
@@ -86,7 +87,7 @@ func compareObjects(
 	if err != nil {
 		return report, nil, err
 	}
-	p := plan.Diff(c.appliedState(), desired)
+	p := plan.Diff(c.appliedState(), desired) // the reloads and pushes that the daemon would perform
 	c.reportReloads(p, desired)
 	// Pushed objects refer to proxy settings and to client IP lists by ID. references resolves those IDs for the report.
 	references := c.references(ctx, desired, result.Model.Settings.DefaultProfile)
@@ -156,16 +157,16 @@ func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snaps
 		c.addNote(
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
-	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they have now.
+	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they currently have.
+	// The file has last good versions only for the Gateway API routes that are already broken. The new manifests may break another route, and
+	// the daemon would then keep serving the current version of that route. So add the currently valid routes too.
 	routeCount := len(objects.HTTPRoutes) + len(objects.GRPCRoutes) + len(objects.TLSRoutes) + len(objects.TCPRoutes) + len(objects.UDPRoutes)
-	// The file has only the routes that are broken already. If the new manifests break a further route, the daemon would keep serving its
-	// present version, so add the routes that are valid now.
 	if routeCount > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
 	builder.Restore(lastGood)
-	builder.RefusePorts(c.current.RefusedPorts)
-	builder.ReportTakenUDP(c.current.TakenUDP)
+	builder.RefusePorts(c.current.RefusedPorts) // the Gateway ports that this host cannot open
+	builder.ReportTakenUDP(c.current.TakenUDP)  // the UDP ports that other programs have bound
 }
 
 // validateRegexes maps each pattern to nginx's error, or to "". If nginx cannot be asked, all patterns count as valid.
@@ -210,6 +211,7 @@ func (c *comparison) desiredState(result *compose.Result) (plan.Desired, error) 
 	return plan.Desired{Config: conf, State: state, LuaBuild: c.current.Layout.LuaBuild, StateBytes: size}, nil
 }
 
+// appliedState converts the daemon's current state into the input of plan.Diff.
 func (c *comparison) appliedState() plan.Applied {
 	current := c.current
 	return plan.Applied{
@@ -231,11 +233,12 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 				}
 			}
 			slices.Sort(names)
+			// Limited says that nginx.conf has the locations for concurrency limits. Adding them is reported with the same reason as a new profile.
 			if desired.Config.Limited && !c.current.Config.Limited {
 				names = append(names, "the first concurrency limit")
 			}
 			detail = strings.Join(names, ", ")
-		case plan.HostTLS:
+		case plan.HostTLS: // the client CAs or the ciphers of some hosts change
 			var names []string
 			for _, h := range plan.ChangedHandshakes(c.current.Config.HostTLS, desired.Config.HostTLS) {
 				names = append(names, string(h.Name))
@@ -251,11 +254,11 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 	}
 }
 
-// reportPushes adds a readable description of each added, edited and removed object to the report. It skips pages (separately pushed
-// pieces of a host's rules), because they are described with their host.
+// reportPushes adds a readable description of each added, edited and removed object to the report. The rules of a large host are pushed as
+// separate objects, called pages. reportPushes skips the pages, because it describes their rules together with the host.
 func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired luastate.State, references luastate.References) {
 	bodies := bodiesByPointer(desired)
-	for _, p := range delta.SetPointers {
+	for _, p := range delta.SetPointers { // the objects that would be added or edited
 		if luastate.IsPage(p.Name) {
 			continue
 		}
@@ -269,7 +272,8 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 		change.Kind, change.Name = displayName(p.Name)
 		change.Details = []string{}
 		if old != nil || !exists { // An edit has no details if the old version could not be fetched.
-			// A part is a named group of readable settings. A nil object has no parts, so everything shows as added.
+			// parts splits an object into named groups of readable settings, such as the paths of a host. For a new object, old is nil and has no
+			// parts, so all its settings show as added.
 			oldParts := old.parts(p.Name, references)
 			newParts := objectOf(bodies[p.Name]).parts(p.Name, references)
 			change.Details = diffParts(oldParts, newParts)
@@ -359,6 +363,7 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 		}
 	}
 	before := map[admin.Problem]admin.Problem{}
+	// Leave a problem out of before if it would otherwise be reported as gone, although only the daemon can detect it.
 	for _, p := range c.current.Problems {
 		_, foundAgain := after[problemKey(p)]
 		if foundAgain || !foundOnlyByDaemon(p, orders) {

@@ -83,7 +83,7 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 		c.addNote("ConfigMap %s is not compared: %v", names, err)
 		return nil
 	}
-	// These addresses do not depend on the ConfigMaps, so keep the daemon's current values.
+	// The host's own addresses and those of the API servers do not depend on the ConfigMaps, so keep the daemon's current values.
 	settings.Options.OwnAddresses = current.Options.OwnAddresses
 	settings.Options.APIServers = current.Options.APIServers
 	current.Options = settings.Options

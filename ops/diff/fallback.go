@@ -22,6 +22,7 @@ func (c *comparison) addValidRoutes(lastGood *snapshot.Kept, now time.Time) {
 		c.addNote("the daemon's manifests cannot be read, so a route that becomes invalid is shown without its last valid rules: %v", err)
 		return
 	}
+	// Find the routes that have an invalid rule, from the daemon's current problems.
 	invalid := map[claim.Key]bool{}
 	for _, p := range c.current.Problems {
 		if strings.HasPrefix(p.Field, "spec.rules[") && gatewayapi.InvalidatesRule(p.Reason) {

@@ -20,7 +20,7 @@ type Glossary struct {
 }
 
 // References returns the lookup functions that resolve the IDs in an object. They share a cache and are not safe for concurrent use.
-// The argument must return the JSON of another pushed object by its name, such as an IP allow-list, or nil if the name is unknown.
+// lookUpObject must return the JSON of a pushed object, such as an IP allow-list, or nil if it is unknown. pointer is the object's name.
 func (g *Glossary) References(lookUpObject func(pointer string) []byte) luastate.References {
 	p := profileDescriber{
 		byName: map[string]model.Profile{"": g.DefaultProfile}, identities: map[model.IdentityID]Identity{},
@@ -36,7 +36,7 @@ func (g *Glossary) References(lookUpObject func(pointer string) []byte) luastate
 	for _, f := range g.FastCGI {
 		p.fastCGI[f.ID] = f
 	}
-	// A route with the default profile and no body size limit of its own has the limit that nginx enforces for that profile.
+	// The JSON of a route omits the body size limit if it is the one that nginx.conf has for the default profile. BodyClass is that limit.
 	nginxBodyLimit := g.DefaultProfile.BodyClass.Bytes()
 	return luastate.References{
 		Profile: p.describe, LookUpObject: lookUpObject,

@@ -17,9 +17,9 @@ type Options struct {
 	compose.Options
 }
 
-// sentOptions is the JSON form of Options. A source translates one kind of Kubernetes object, such as Ingress, and holds the settings
-// for that. Options.Sources is a list of interface values, which JSON cannot decode, so each type of
-// source has its own field here. ingress.Source is embedded because older releases expect its fields at the top level.
+// sentOptions is the JSON form of Options. A source translates one kind of Kubernetes object, such as Ingress, and holds the settings for
+// that translation. Options.Sources is a list of interface values, which JSON cannot decode. So each type of source has its own field here.
+// ingress.Source is embedded, because older releases expect its fields at the top level.
 type sentOptions struct {
 	compose.Options
 	ingress.Source

@@ -18,9 +18,9 @@ import (
 	"headgate/gateway/redact"
 )
 
-// references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a
-// profile (a set of proxy settings in nginx.conf) or to a list of client IP ranges. IDs are derived from the content, so one lookup
-// table serves both the old state (c.current) and the new one (desired).
+// references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a profile (a
+// set of proxy settings in nginx.conf) or to a list of client IP ranges. An ID is derived from the content, so it means the same in the old
+// state (c.current) and in the new state (desired). One glossary can therefore hold the entries of both.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		DefaultProfile: defaults, DefaultMaxRequestBody: c.current.Options.DefaultMaxBodyBytes,
@@ -28,8 +28,8 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
 		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),
 	}
-	// A list of client IP ranges is itself a pushed object, with a name (its "pointer") and a JSON body. Most lists are in the new state.
-	// One that exists only in the old state is fetched from the daemon, once.
+	// A list of client IP ranges is itself a pushed object, with a name (its "pointer") and a JSON body. Most lists are in the new state. A
+	// list that exists only in the old state is fetched from the daemon, and is then cached in bodies.
 	bodies := bodiesByPointer(desired.State)
 	bodyOfIPList := func(pointer string) []byte {
 		body, known := bodies[pointer]
@@ -117,7 +117,8 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 	// A size of 0 in a profile selects the default.
 	const defaultBodyBufferKiB, defaultBufferCount, defaultTempFileMiB = 8, 4, 1024
 	bufferKiB := profile.BufferKiB()
-	tempFileMiB := max(0, cmp.Or(profile.MaxTempFile, defaultTempFileMiB)) // -1 disables temporary files, which nginx writes as 0.
+	// In a profile, -1 disables temporary files. In the annotation, 0 does that.
+	tempFileMiB := max(0, cmp.Or(profile.MaxTempFile, defaultTempFileMiB))
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(profile.InterceptErrors)},
@@ -153,7 +154,8 @@ func compression(profile model.Profile) string {
 func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Settings {
 	identity, known := p.identities[id]
 	if !known {
-		identity.Content = string(id) // An older daemon sends no details. The ID is a hash too, so it still shows a change.
+		// An older daemon sends no details of its identities. The ID is a hash of the content too, so it still reveals a change.
+		identity.Content = string(id)
 	}
 	secret := identity.Content
 	if secret != "" {

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxVIPs       = 50
+	maxVIPs       = 50 // the number of VIPs that the overview lists; it only counts the rest
 	drainedReason = "it takes VIPs only if no other host can"
 )
 
@@ -145,7 +145,7 @@ func memberHealth(m speaker.MemberStatus) (health, reason string) {
 		return "unready", "its proxy cannot serve"
 	case m.Draining:
 		return "drained", drainedReason
-	case m.Grade.Grade.Level() > 0: // level 0 is the best grade
+	case m.Grade.Grade.Level() > 0: // m.Grade is an assessment, which has the grade itself and its reasons; level 0 is the best grade
 		return "degraded", m.Grade.Why()
 	}
 	return "healthy", ""

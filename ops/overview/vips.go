@@ -73,7 +73,7 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 		host := hosts[view.Host]
 		_, reason := memberHealth(host) // why the host is not fully healthy, or ""
 		isHealthy := host.Alive && host.Ready && !host.Leaving
-		// A host is able if its link is up, its kernel accepts the address, and no administrator has released the VIP.
+		// view.Able is true if the host's link is up, its kernel accepts the address, and no administrator has released the VIP.
 		if isHealthy && view.Able {
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining,
@@ -103,7 +103,7 @@ func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	list := make([]VIPMove, 0, len(changes))
 	lastMoveIndex := map[string]int{}
 	for _, c := range changes {
-		i, found := lastMoveIndex[c.VIP]
+		i, found := lastMoveIndex[c.VIP] // the index in list of this VIP's previous move
 		// This is the second half of a failover if the VIP has just lost its owner, and a different host now takes it.
 		justLostOwner := found && list[i].To == "" && c.At.Sub(list[i].Time) < maxFailoverGap
 		if justLostOwner && list[i].From != string(c.To) {

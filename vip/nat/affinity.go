@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/forward"
 )
 
-// HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
-// (peer). s.AffinityTimeout is the timeout. A Local service is served by a process on this host, and has no backends. s may be nil.
+// HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend. A Local
+// service has no affinity, because a process on this host serves it, and it has no backends. s may be nil.
 func HasAffinity(s *forward.Service) bool { return s != nil && s.AffinityTimeout > 0 && !s.Local }
 
 // affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.
@@ -26,7 +26,7 @@ func affinityMaps(s *forward.Service) [2]string {
 // The kernel cannot delete a map that a rule uses. So an update first clears the chain, then changes the maps, and finally calls
 // refillAffinityChain. The methods of table only add to a pending transaction, which commit sends to the kernel.
 func (t *table) clearAffinityChain() {
-	// addAffinityRule appends a rule to the chain. It is set only between this call and refillAffinityChain.
+	// t.addAffinityRule is the function that appends a rule to the chain. It is nil unless the chain has been cleared and not yet refilled.
 	if t.addAffinityRule == nil {
 		priority := *nftables.ChainPriorityNATSource - 20 // before source NAT, while the packet still has the client's IP
 		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority)
@@ -42,6 +42,8 @@ func (t *table) refillAffinityChain() {
 		return
 	}
 	// A part is a sequence of nftables expressions, and a rule is a list of parts. regFirst and regSpare are nftables registers.
+	//
+	// addServiceRules adds the rules for one service. addressMatch tests the service's address, and is nil for a wildcard service.
 	addServiceRules := func(s *forward.Service, addressMatch part) {
 		// update stores a value in a map under the client's IP, and renews the entry's timeout.
 		update := func(set string, value part) part {
@@ -59,17 +61,19 @@ func (t *table) refillAffinityChain() {
 			storeAddress := update(addressMap, t.loadIP(destination, regSpare))
 			storePort := update(portMap, loadPort(destination, regSpare))
 			// isServiceFlow leaves out connections that other software has translated.
-			// The protocol is matched twice, because "nft list" does not print the match that directly precedes the loading of a port.
+			// The protocol is matched a second time, because "nft list" omits the protocol match that directly precedes the loading of a port. The
+			// listed rule then still has the first match.
 			addRule(match, isServiceFlow(), storeAddress, protocol(protocolOf(s.Key)), storePort)
 		}
-		addRule(match, accept()) // a separate rule, so that it also applies if the maps are full
+		// End the chain for this service's connections. This is a separate rule, so that it also applies if the maps are full.
+		addRule(match, accept())
 	}
 	// Skip the connections that were not translated: (ct status & destinationNAT) == 0. masked computes (value & mask) ^ xor.
 	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
 	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(notTranslated, accept())
-	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
-	// A wildcard service listens on all addresses, such as 0.0.0.0:53.
+	// A wildcard service listens on all addresses, such as 0.0.0.0:53. Its rules must not record the clients of another service that has the
+	// same port on a specific address. So the rules for specific addresses come first, and the wildcard services are collected for later.
 	wildcardsByPort := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
 		if key.Address.Addr().IsUnspecified() && HasAffinity(s.Service) {
@@ -81,6 +85,7 @@ func (t *table) refillAffinityChain() {
 		if ip.IsUnspecified() {
 			continue
 		}
+		// A service without affinity needs its accept rule too, if a wildcard service with affinity has the same port.
 		if HasAffinity(s.Service) || wildcardsByPort[key.Address.Port()] != nil {
 			addServiceRules(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
 		}
@@ -113,12 +118,13 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
 		isValidBackend[ip+port] = true
-		isValidBackend[port] = true // a client that arrived between the two listings has only a port
+		isValidBackend[port] = true // a client that arrived after the address map was read appears only in the port map
 	}
 	for i, set := range affinityMaps(s) {
 		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })
 		for batch := range slices.Chunk(stale, elementsPerMessage) {
-			t.addElements(set, batch...) // add before deleting, because deleting an expired element would fail
+			// Deleting an element that has expired in the meantime would fail. So add the elements again first.
+			t.addElements(set, batch...)
 			for j := range batch {
 				batch[j].Val = nil // a deletion names only the key
 			}

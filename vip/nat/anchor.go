@@ -16,15 +16,16 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// The anchor is a small nftables table that protects forwarded connections when the main table is lost, for example to "flush ruleset"
-// in a firewall reload. It is owned by a netlink socket of this process, so a flush skips it. The kernel keeps translating established
-// connections as long as any table has a NAT chain. Without one, the host would reset them.
+// The anchor is a small nftables table that protects forwarded connections when the main table is lost, for example to "flush ruleset" in a
+// firewall reload. The kernel keeps translating established connections only as long as some table has a NAT chain. Without such a chain,
+// the host would reset them. The anchor provides that chain, and a flush skips the anchor, because a netlink socket of this process owns
+// it.
 //
 // The type table represents both the main table and its anchor. In all methods of this file, the receiver is the anchor.
 
-// anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again.
-// That output includes the anchor, which only this process may change, so the kernel would reject the whole file. But nft drops the
-// space when it reads the name. It therefore creates a separate table, which disappears when nft exits.
+// anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again. That
+// output includes the anchor. Only this process may change the anchor, so the kernel would normally reject the whole file. But nft drops
+// the trailing space when it reads the name. It therefore creates a separate table, which disappears when nft exits.
 const anchorName = "headgate_anchor "
 
 // vipSet names the anchor's set of this host's configured virtual IP addresses.
@@ -78,7 +79,8 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network 
 	return t.commit()
 }
 
-// openAnchor creates the anchor with its empty sets and its rules. The socket stays open, because the table lives only as long as it.
+// openAnchor creates the anchor with its empty sets and its rules. The socket stays open, because the kernel deletes the table when the
+// socket that owns it is closed.
 func (t *table) openAnchor() (err error) {
 	t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket))
 	if err != nil {
@@ -113,8 +115,9 @@ func (t *table) openAnchor() (err error) {
 // library cannot set table flags.
 func (t *table) addOwnedTable() error {
 	const ownerFlag = 2 // NFT_TABLE_F_OWNER
-	// nftables accepts changes only between the begin and end messages of a batch. Data starts with a struct nfgenmsg.
-	// Its four bytes are the address family, the version, and a big-endian 16-bit resource ID. For a batch, that ID is the subsystem.
+	// nftables accepts changes only between the begin and end messages of a batch. The Data of each message starts with a struct nfgenmsg,
+	// whose four bytes are the address family, the version, and a big-endian 16-bit resource ID. In the begin and end messages, the resource
+	// ID names the netfilter subsystem.
 	batchMarker := func(kind netlink.HeaderType) netlink.Message {
 		return netlink.Message{
 			Header: netlink.Header{Type: kind, Flags: netlink.Request},

@@ -26,7 +26,7 @@ func familyOf(s *forward.Service) family {
 			return f
 		}
 	}
-	panic("a service without an address has passed its check")
+	panic("a service without an address has passed its check") // unreachable: a valid service has an IPv4 or an IPv6 address
 }
 
 // Bindings reads the bindings of a service from the kernel, by client IP. It calls yield regularly during a long listing. It may run
@@ -71,8 +71,8 @@ const MaxRebindings = elementsPerMessage
 // Rebind writes bindings to the kernel, and skips those whose new backend does not belong to the service. It must not run concurrently
 // with Rules.Apply.
 //
-// Each binding gets the service's full affinity timeout. Packets renew a binding to the full timeout anyway, and nft cannot load a
-// saved element whose remaining time exceeds its initial timeout.
+// Each binding gets the service's full affinity timeout, even if less time remains on another host. A shorter timeout would not work: the
+// next packet renews a binding to the full timeout, and nft cannot load a saved element whose remaining time exceeds its initial timeout.
 func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 	t := table{family: familyOf(s), yieldCPU: yield}
 	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
@@ -83,7 +83,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		set.HasTimeout = true
 		return t.conn.SetAddElements(set, elements)
 	}
-	// i is 0 for the map of addresses and 1 for the map of ports, as in the result of encodeBackend.
+	// i is 0 for the map of addresses and 1 for the map of ports. encodeBackend returns its two values in the same order.
 	for i, set := range affinityMaps(s) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
 		var old, oldKeys, next []nftables.SetElement

@@ -26,7 +26,7 @@ import (
 //
 // Each port has these maps:
 //   - flowsMap, the flow table, maps a hash to a node's number. The rules fill it as packets pass.
-//   - pinsMap has the same form. It holds the assignments that the gateway hosts share with each other.
+//   - pinsMap also maps a hash to a node's number. Its entries, the pins, are the ones that the gateway hosts share with each other.
 //   - nodesMap maps a node's number to its address.
 //
 // A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to
@@ -42,12 +42,13 @@ const (
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
 	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
 	udpTimeout   = 2 * time.Minute
-	// maxDirectHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host,
-	// and the packet then loops between the two. The cap ends that loop early. It is even, so that the limit runs out on this host, which
-	// drops the packet silently. The node would send an ICMP error instead, which aborts the client's handshake.
+	// maxDirectHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host, and
+	// the packet then loops between the two. The cap ends that loop early. Each round trip lowers the limit by 2, so an even cap makes the
+	// limit run out on this host, which drops the packet silently. If it ran out on the node, the node would send an ICMP error, which aborts
+	// the client's handshake.
 	maxDirectHops = 16
-	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
-	// that the original did not have that flag.
+	// These values of the packet's priority field label a duplicate for the output hook. The kernel sets the "don't fragment" (DF) flag in
+	// every duplicate. The label mayFragmentPriority tells the hook to clear that flag again, because the original did not have it.
 	duplicatePriority   = 0x68680000
 	mayFragmentPriority = 0x68680001
 )
@@ -59,7 +60,7 @@ const (
 //	ICMP error:                          error  -> hand_over
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
-// directPort writes the rules of one port.
+// directPort writes the DSR rules of one service port. It embeds the nftables table that it writes to, and the port's settings.
 type directPort struct {
 	*table
 	*forward.Service
@@ -103,10 +104,10 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	return sets
 }
 
-// eraseDirect removes the DSR chains of a port, if it has any. The caller must have removed all jumps to them, except for the jumps
-// from the base chains, which unhookDirect removes here.
+// eraseDirect removes the DSR chains of a port, if it has any. The kernel cannot delete a chain while a rule jumps to it. eraseDirect
+// removes the jumps from the base chains, which are attached to netfilter's hooks. The caller must have removed all other jumps.
 func (t *table) eraseDirect(k forward.Key) {
-	if !slices.Contains(t.services[k].sets, serviceObjectName(k, flowsMap)) {
+	if !slices.Contains(t.services[k].sets, serviceObjectName(k, flowsMap)) { // only a DSR port has a flow table
 		return
 	}
 	t.unhookDirect()
@@ -122,8 +123,10 @@ func (t *table) removeChain(c *nftables.Chain) {
 	t.conn.DelChain(&nftables.Chain{Table: t.table, Name: c.Name})
 }
 
-// writeSets creates the port's sets, refills the ready nodes and the slots, and returns the names of the sets. The flow table and the
-// set "closing" keep their contents. Hashes have the type of a packet priority (TypeClassID).
+// writeSets creates the port's sets, refills the ready nodes and the slots, and returns the names of the sets. slots has the node of each
+// hash bucket. The set "closing" lists the connections that have seen a FIN or a reset. That set and the flow table keep their contents.
+//
+// In the definitions, a hash has the type of the packet's priority (TypeClassID), and a node number has the type of its mark (TypeMark).
 func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addSet(&nftables.Set{Name: p.objectName(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
 		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
@@ -181,6 +184,7 @@ func (p directPort) deleteFlow() part {
 	return p.changeFlowTable(&expr.Dynset{Operation: dynsetDelete})
 }
 
+// changeFlowTable applies the operation d to the flow table, with the packet's hash as the key and its node number as the value.
 func (p directPort) changeFlowTable(d *expr.Dynset) part {
 	d.SetName = p.objectName(flowsMap)
 	d.SrcRegKey = regFirst
@@ -203,7 +207,7 @@ func (p directPort) writeHandOver() {
 	storeHops := part{&expr.Payload{
 		OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
 	}}
-	const tooFewHops = 2
+	const tooFewHops = 2 // the duplicate would reach the node with a limit of 1, so a node that routes it would send an ICMP error
 	addRule(compare(hops, expr.CmpOpLte, tooFewHops), drop())
 	addRule(compare(hops, expr.CmpOpGt, maxDirectHops), constant(maxDirectHops), storeHops)
 	// Label the packet for the output hook, and note whether an IPv4 packet lacks the DF flag.
@@ -231,9 +235,10 @@ func (p directPort) writeSend() {
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// A closing connection and a new one get only the brief timeout, but their rules record the flow twice. The kernel remembers the
-		// timeout with which an entry was created. If that were the brief one, an established connection would later have more time left
-		// than its timeout, and nft would refuse to load a saved rule set. So create the entry with the long timeout, and then shorten it.
+		// The rules for a closing connection and for a new one call recordFlow twice: they create the entry with the long openTimeout, and then
+		// shorten it to briefTimeout. The reason is that the kernel remembers the timeout with which an entry was created. If that were
+		// briefTimeout, an established connection would later have more time left than its entry's timeout. nft refuses to load a saved rule set
+		// with such an entry.
 		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
 		isClosing := inSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
@@ -267,7 +272,8 @@ func (f family) hopLimitOffset() uint32 {
 func (p directPort) writeKnown() {
 	addRule := p.newChain("known")
 	if p.Restricted { // only the clients in the set "sources" may connect
-		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept()) // the service's filter chain drops it later
+		// Leave the packets of other clients to the slow path, where the service's filter chain drops them.
+		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
 	}
 	// A TCP connection stays on its node, and a SYN takes the slow path. A UDP flow stays only while its node is ready.
 	if p.Transport == model.TCP {
@@ -277,9 +283,9 @@ func (p directPort) writeKnown() {
 	}
 }
 
-// writeNodeChoice writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the hash.
-// Two kinds of packets return to the calling chain and use NAT instead: those of connections that began with NAT, and those of clients
-// on this host.
+// writeNodeChoice writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the slot that the
+// packet's hash selects. Two kinds of packets return to the calling chain and use NAT instead: the packets of connections that began with
+// NAT, and the packets of clients on this host.
 func (p directPort) writeNodeChoice() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
@@ -292,8 +298,8 @@ func (p directPort) writeNodeChoice() {
 	if p.Transport == model.TCP {
 		startsFlow = syn(expr.CmpOpEq)
 		// An existing connection stays on its node, even if that node is not ready.
-		for _, table := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
-			addRule(syn(expr.CmpOpNeq), lookupNode(table), send)
+		for _, mapName := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
+			addRule(syn(expr.CmpOpNeq), lookupNode(mapName), send)
 		}
 		addRule(startsFlow, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
 	}
@@ -307,7 +313,8 @@ func (p directPort) writeNodeChoice() {
 	if p.AffinityTimeout > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
-	// pick sends the packet if a lookup yields a ready node. It restores the flow's hash first.
+	// pick adds a rule that sends the packet if the given lookup yields a ready node. The lookup may have used the client's hash or a slot
+	// number, so the rule restores the flow's hash before it goes to "send".
 	pick := func(node part) { addRule(node, p.nodeIsReady(), p.flowHash(p.sender()), send) }
 	pick(lookupNode(p.objectName(flowsMap)))
 	addRule(p.deleteFlow()) // the recorded node, if any, is not ready
@@ -319,7 +326,8 @@ func (p directPort) writeNodeChoice() {
 func (p directPort) writeError() {
 	addRule := p.newChain("error")
 	handOver := goTo(p.objectName("hand_over"))
-	// q is one possible layout of the quoted packet, whose receiver is the client. Look in the same places as for the client's packets.
+	// An ICMP error quotes the start of the node's response, so the client is the receiver of the quoted packet. q is one possible header
+	// layout of that packet. As for a client's packet, try the flow table, then the pins, and then the slot.
 	for _, q := range p.quotedPackets(p.Key) {
 		hashes := []part{p.flowHash(q.receiver)}
 		if p.AffinityTimeout > 0 {
@@ -327,7 +335,7 @@ func (p directPort) writeError() {
 		}
 		for _, hash := range hashes {
 			addRule(q.matches, hash, lookupNode(p.objectName(flowsMap)), handOver)
-			addRule(q.matches, lookupNode(p.objectName(pinsMap)), handOver)
+			addRule(q.matches, lookupNode(p.objectName(pinsMap)), handOver) // reuses the hash that the previous rule has set
 		}
 		if p.slotCount > 0 {
 			addRule(q.matches, p.nodeBySlot(q.receiver), handOver)

@@ -26,10 +26,11 @@ import (
 // directly. Normally the hash of a flow selects the node. A "pin" overrides that choice, so that an existing flow stays on its node
 // when the list of nodes changes.
 //
-// A table is the nftables table of one IP family. Its methods add changes to a pending transaction, and record the first error in t.err.
+// The type table is the nftables table of one IP family. Its methods add changes to a pending transaction, and record the first error in
+// t.err.
 
-// Each service port with DSR has these nftables maps, which say to which Kubernetes node a flow goes. A node
-// is represented by a number, its mark. The maps survive rule changes and restarts.
+// Each service port with DSR has these nftables maps, which say to which Kubernetes node a flow goes. The maps represent a node by a
+// number. That number is called the node's mark, because the rules store it in the packet mark. The maps survive rule changes and restarts.
 const (
 	flowsMap = "flows" // flow hash to mark; filled by the rules as packets pass
 	pinsMap  = "pins"  // flow hash to mark; overrides that vip/dsr shares between the hosts
@@ -81,8 +82,9 @@ func (t *table) writePins(s *forward.Service) {
 		}
 	}
 	t.deleteElements(name, deleted...)
-	// Many pins need several transactions. But on a port that is new to DSR, the maps must be committed together with their chains.
-	written := t.services[s.Key]
+	// Many pins need several transactions, so commit whenever one is full. The exception is a port that is new to DSR, because its maps must
+	// be committed in the same transaction as its chains.
+	written := t.services[s.Key] // the version of the service that is in the kernel
 	mayCommitEarly := written.Service != nil && written.Direct != nil
 	for batch := range slices.Chunk(added, maxWeight) { // maxWeight is the size limit of one transaction
 		t.addElements(name, batch...)
@@ -117,8 +119,9 @@ func (t *table) initDirectState(k forward.Key) *directState {
 
 // ensureMark returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
-// The nftables library cannot declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it
-// again, their bytes are reversed. So each mark reads the same in both directions: node 1 gets 0x01000001, and node 2 gets 0x02000002.
+// The nftables library cannot declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again,
+// the bytes of each value are therefore reversed. To survive that, each mark is a palindrome of 4 bytes: node 1 gets 0x01000001, and node 2
+// gets 0x02000002.
 func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if marks[node] != 0 {
@@ -170,22 +173,23 @@ func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 		return nil, err
 	}
 	defer reader.Close()
-	t := table{family: familyOf(&forward.Service{Key: k}), yieldCPU: yieldCPU, reader: reader}
+	t := table{family: familyOf(&forward.Service{Key: k}), yieldCPU: yieldCPU, reader: reader} // a table that is only read
 	return t.readFlowMap(k, flowsMap)
 }
 
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
-	// With session affinity, the flow table also has an entry for each client IP. Such an entry has ClientBit in its hash, and is no flow.
+	// With session affinity, the flow table also has an entry for each client IP. Such an entry has ClientBit in its hash, and is not a flow.
 	isUDPFlow := k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
 	return f.Established() || isUDPFlow
 }
 
-// DirectPorts lists the ports that have rules for direct return in the kernel, each with its pins.
+// DirectPorts lists the ports that have DSR rules in the kernel, each with its pins.
 func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	ports := map[forward.Key]*dsr.Pins{}
 	var errs []error
 	for _, t := range r.tables {
+		// Each DSR port has a pinsMap, so find the ports by the names of the table's sets and maps.
 		var keys []forward.Key
 		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
 			if key, mapName, ok := parseServiceObjectName(a.At(unix.NFTA_SET_NAME).Text()); ok && mapName == pinsMap {

@@ -17,7 +17,7 @@ import (
 // straight to the client. nftables passes a packet on by sending a duplicate of it. Each DSR port has its own chains. This file writes
 // the base chains, which are attached to netfilter's hooks and lead to the ports' chains.
 //
-// A table collects the changes to the nftables table of one IP family. Its field unspecified, 0.0.0.0 or ::, tells which family that is.
+// The type table collects the changes to the nftables table of one IP family. t.unspecified, which is 0.0.0.0 or ::, tells the family.
 // A rule consists of parts, which are matches and statements. A part that loads a value leaves it in the register regFirst for the next
 // part. For example, compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp) is "meta l4proto != icmp".
 
@@ -29,7 +29,8 @@ func directHooks() (known, errors, duplicates *nftables.Chain) {
 	baseChain := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
-	// known runs just before the chains that pass draining connections to other hosts. duplicates runs before all other output chains.
+	// A lower priority runs earlier. known runs just before the chains of vip/drain, which pass packets on to other gateway hosts. duplicates
+	// runs before all other output chains.
 	known = baseChain("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
 	errors = baseChain("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
 	duplicates = baseChain("direct_copies", nftables.ChainHookOutput, math.MinInt16)
@@ -41,7 +42,7 @@ func directHooks() (known, errors, duplicates *nftables.Chain) {
 func (t *table) unhookDirect() {
 	t.directChanged = true // makes writeDirectHooks restore the jumps
 	if t.directUnhooked {
-		return // The removal of another port has already done this.
+		return // The jumps are already gone, for example because another port was removed in the same update.
 	}
 	t.directUnhooked = true
 	known, errors, _ := directHooks()
@@ -60,7 +61,8 @@ func (t *table) writeDirectHooks() {
 	if !t.directChanged {
 		return
 	}
-	t.unhookDirect() // Start from scratch. This sets both of the following flags.
+	// Remove the old base chains. unhookDirect sets the next two flags to true, so clear them afterwards.
+	t.unhookDirect()
 	t.directChanged = false
 	t.directUnhooked = false
 	known, errors, duplicates := directHooks()
@@ -75,7 +77,7 @@ func (t *table) writeDirectHooks() {
 	t.writeDuplicatesHook(t.resetChain(duplicates))
 }
 
-// fillDirectMap makes directMap lead from each DSR port to its fast path, the chain "known".
+// fillDirectMap makes directMap lead from each DSR port to its fast path. That is the port's own chain "known", not the base chain.
 func (t *table) fillDirectMap() {
 	var elements []nftables.SetElement
 	for k := range t.direct {
@@ -89,16 +91,16 @@ func (t *table) fillDirectMap() {
 
 // writeDuplicatesHook writes the chain that makes an outgoing duplicate look like the client's original packet again.
 func (t *table) writeDuplicatesHook(addRule func(...part)) {
-	// The ports' chains label each duplicate through its "meta priority", which has nothing to do with the priority of a chain. The label
-	// is mayFragmentPriority if the original lacked the "don't fragment" (DF) flag, and otherwise duplicatePriority.
-	// The first rule skips all packets without a label.
+	// The ports' chains label each duplicate through the packet field "meta priority", which has nothing to do with the priority of a chain.
+	// The label is mayFragmentPriority if the original packet lacked the "don't fragment" (DF) flag, and otherwise duplicatePriority.
 	priority := meta(expr.MetaKeyPRIORITY, regFirst)
+	// Skip all packets that have neither label.
 	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
 		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
 	if t.unspecified.Is4() {
-		const checksumOffset = 10
-		// The kernel sets DF in every duplicate. Undo that by writing two zero bytes over the flags and the fragment offset.
-		// The newest kernels skip this rule, because they do not allow writing the IP flags.
+		const checksumOffset = 10 // in the IPv4 header
+		// The kernel sets DF in every duplicate. If the original lacked it, write two zero bytes over the flags and the fragment offset. On the
+		// newest kernels this rule has no effect, because they do not allow writing the IP flags.
 		addRule(compare(priority, expr.CmpOpEq, nativeEndian(mayFragmentPriority)...), constant(0, 0), part{&expr.Payload{
 			OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
 			CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset,
@@ -116,7 +118,7 @@ func (t *table) writeKnownHook(addRule func(...part)) {
 	// The prober has already read it at this point, so drop it quietly.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
-	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet)
+	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet) // kernelSet lists the services that the kernel forwards
 	fromOwnAddress := isLocal(source, expr.CmpOpEq)
 	addRule(synAck, fromForwardedService, notLoopback, fromOwnAddress, drop())
 }
@@ -136,7 +138,7 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
-	addRule(ctState(expr.CtStateBitRELATED), accept())
+	addRule(ctState(expr.CtStateBitRELATED), accept()) // the error belongs to a tracked connection
 	for k := range t.direct {
 		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
 		for _, q := range t.quotedPackets(k) {
@@ -168,12 +170,12 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	load := func(offset, length, register uint32) part {
 		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
 	}
-	// layout describes a packet with its protocol number and its ports at the given offsets. It matches the protocol and the source port,
-	// and loads the destination address and port.
+	// layout describes a quoted packet that has its protocol number at the offset protocolAt, and its two ports at the offset portsAt.
+	// precondition is an additional match, or nil.
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
 		hasProtocol := compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
 		isFromServicePort := compare(load(portsAt, portBytes, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
-		clientAddress := load(f.sourceOffset+f.addressType.Bytes, f.addressType.Bytes, regFirst)
+		clientAddress := load(f.sourceOffset+f.addressType.Bytes, f.addressType.Bytes, regFirst) // the destination follows the source
 		clientPort := load(portsAt+portBytes, portBytes, f.regAfterAddress())
 		return quotedPacket{
 			matches:  slices.Concat(precondition, hasProtocol, isFromServicePort),

@@ -46,8 +46,9 @@ type dropDetector struct {
 	lastDrop        time.Time
 }
 
-// update processes a new reading of the counters. The caller reads offered first, so a packet that arrives between the two reads
-// counts only in passed, and makes the difference temporarily too low. So only a new maximum of the difference counts as a drop.
+// update processes a new reading of the counters. The difference between offered and passed is the total number of drops. But the caller
+// reads offered first, so a packet that arrives between the two reads counts only in passed. That makes the difference too low for one
+// reading. To keep the recovery from looking like a drop, only a new maximum of the difference counts.
 func (d *dropDetector) update(offered, passed uint64, now time.Time) {
 	blocked := offered - min(offered, passed)  // 0 if passed is greater
 	if !d.initialized || offered < d.offered { // set a new baseline at startup, or after a flush has reset the counters
@@ -62,7 +63,7 @@ func (d *dropDetector) update(offered, passed uint64, now time.Time) {
 		d.maxBlocked = blocked
 		d.lastDrop = now
 	}
-	if passed > d.passed {
+	if passed > d.passed { // a connection has got through since the last reading
 		d.inARow = 0
 	}
 	d.offered = offered

@@ -47,9 +47,11 @@ func setEvents(events uint32) part {
 	}
 }
 
-// addStateEventRules adds the last rules to a chain that sees both directions of the forwarded connections. Only an ACK or a reset
-// completes the opening or closing of a connection, so the rules suppress the events for the states after a SYN or a FIN. The mask
-// already applies to the current packet, because the kernel emits a packet's events after its last chain.
+// addStateEventRules adds the last rules to a chain that sees both directions of the forwarded connections. The rules suppress the events
+// for the intermediate TCP states after a SYN or a FIN. Those events are not needed, because only an ACK or a reset completes the opening
+// or the closing of a connection.
+//
+// A mask that a rule sets already applies to the current packet, because the kernel emits a packet's events after its last chain.
 func (t *table) addStateEventRules(addRule func(...part)) {
 	hasFIN := tcpFlags(finFlag, expr.CmpOpNeq, 0)
 	if t.limitsEvents {
@@ -62,8 +64,8 @@ func (t *table) addStateEventRules(addRule func(...part)) {
 			addRule(hasFIN, toSpreadAddress, setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
 		}
 	}
-	// Any other FIN reduces the mask to openEvents. A FIN also clears the bit conntrack.Active in the connection's mark, so that a
-	// listing of the conntrack table can skip closing connections. Source NAT reads that bit too, but
-	// only for a connection's first packet, which is never a FIN.
+	// Any other FIN reduces the mask to openEvents, which suppresses the event for that FIN. The rule also clears the bit conntrack.Active in
+	// the connection's mark, so that a listing of the conntrack table can skip closing connections. Source NAT reads that bit too, but is not
+	// affected, because it sees only a connection's first packet, which is never a FIN.
 	t.addEventMaskRule(addRule, openEvents, hasFIN, unmarkFlow(conntrack.Active))
 }

@@ -47,18 +47,20 @@ type part = []expr.Any
 
 const (
 	regFirst = unix.NFT_REG32_00
-	// regSpare holds a second value. It leaves room for an IPv6 address and a port from regFirst on.
+	// regSpare holds a second value. It is the ninth register, so it does not overlap an IPv6 address and a port that start in regFirst.
 	regSpare = unix.NFT_REG32_08
 )
 
 // regAfterAddress returns the register that follows an address in regFirst. Each register has 4 bytes.
 func (f family) regAfterAddress() uint32 { return regFirst + f.addressType.Bytes/4 }
 
-// packetEnd selects the source or the destination of a packet. Its value is the field's position, because headers have the source first.
+// packetEnd selects the source or the destination of a packet. IP, TCP and UDP headers have the source field directly before the
+// destination field, so the value, 0 or 1, is used to compute the field's offset.
 type packetEnd uint32
 
 const source, destination packetEnd = 0, 1
 
+// loadIP loads the packet's source or destination address.
 func (f family) loadIP(e packetEnd, register uint32) part {
 	return part{
 		&expr.Payload{
@@ -95,11 +97,12 @@ func nativeEndian(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil
 
 func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 
-// compare loads a value, and matches if comparing it with the given bytes by op yields true.
+// compare appends a comparison to a part that loads a value. For example, compare(v, expr.CmpOpEq, 6) matches if v is the byte 6.
 func compare(value part, op expr.CmpOp, with ...byte) part {
 	return slices.Concat(value, part{&expr.Cmp{Op: op, Register: regFirst, Data: with}})
 }
 
+// inNetwork matches if the loaded address lies between the first and the last address of the network.
 func inNetwork(address part, network netip.Prefix) part {
 	return addrRange{network.Addr(), lastAddress(network)}.matches(address)
 }
@@ -132,6 +135,7 @@ func lookupInMap(value part, name string, register uint32) part {
 // dispatch applies the verdict that a verdict map has for the value.
 func dispatch(value part, name string) part { return lookupInMap(value, name, unix.NFT_REG_VERDICT) }
 
+// protocol matches packets of a transport protocol, such as unix.IPPROTO_TCP.
 func protocol(number byte) part {
 	return compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpEq, number)
 }
@@ -141,13 +145,14 @@ const finFlag, synFlag, resetFlag, ackFlag = 0x01, 0x02, 0x04, 0x10
 // syn matches the TCP packets that open a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
 func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
 
-// tcpFlags matches TCP packets by comparing the flags in mask with a value.
+// tcpFlags matches TCP packets for which the comparison "(flags & mask) op with" is true.
 func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
 	const flagsAt = 13 // in the TCP header
 	flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
 	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{mask}, []byte{0}), op, with)...)
 }
 
+// ctState matches if the packet's conntrack state is one of the states in bits.
 func ctState(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
 
 // isReply matches the packets that travel towards the side that opened the connection.
@@ -184,9 +189,9 @@ func isLocal(e packetEnd, op expr.CmpOp) part {
 	return compare(addressType, op, nativeEndian(unix.RTN_LOCAL)...)
 }
 
-// bridged matches frames that only cross a bridge on this host, for example between two virtual machines. With br_netfilter, they
-// pass the forward hook just like packets that this host routes, and even have the same packet type. The only difference is that
-// their destination MAC address is not one of this host's.
+// bridged matches frames that only cross a bridge on this host, for example between two virtual machines. If the kernel module br_netfilter
+// is loaded, such frames pass the forward hook just like packets that this host routes. Their metadata does not tell them apart, not even
+// "meta pkttype". The only difference is that their destination MAC address is not one of this host's.
 func bridged() part {
 	const oifKind = 27      // NFT_META_OIFKIND, the kind of the outgoing interface
 	const hardwareBytes = 6 // the size of a MAC address

@@ -31,8 +31,8 @@ func setMeta(key expr.MetaKey, value part) part {
 func constant(value ...byte) part { return part{&expr.Immediate{Register: regFirst, Data: value}} }
 
 // hash returns the expressions that compute a hash of the client in the range [offset, offset+modulus), and store it in the packet's
-// priority field. Later expressions use that field as a map key. The detour gives the hash a data type: nft cannot load a saved rule
-// that looks up an untyped hash.
+// priority field. Later expressions use that field as a map key. They do not use the hash directly, because a bare hash has no data type,
+// and the nft command cannot load a saved rule that looks up such a value.
 func (f family) hash(c clientFields, modulus, offset uint32) part {
 	length := f.addressType.Bytes
 	if c.port != nil {
@@ -43,7 +43,7 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 			part{&expr.Hash{SourceRegister: regFirst, DestRegister: regFirst, Length: length, Modulus: modulus, Seed: hashSeed, Offset: offset}}))
 }
 
-// flowHash identifies a flow by a 31-bit hash of the client's address and port. dsr.ClientBit is 1<<31.
+// flowHash identifies a flow by a hash of the client's address and port. dsr.ClientBit is 1<<31, so the result has its top bit clear.
 func (f family) flowHash(c clientFields) part {
 	const modulus, offset = dsr.ClientBit, 0
 	return f.hash(c, modulus, offset)
@@ -61,5 +61,5 @@ func (f family) slotHash(s *forward.Service, c clientFields, slots int) part {
 	if s.AffinityTimeout > 0 {
 		c.port = nil
 	}
-	return f.hash(c, uint32(slots), firstSlot)
+	return f.hash(c, uint32(slots), firstSlot) // the slots are numbered from firstSlot on
 }

@@ -34,7 +34,8 @@ func (t *table) recordPort(set string) part {
 	return slices.Concat(toPoolAddress, isFirstSYN, fromOtherHost, loadPort(destination, regFirst), addToSet)
 }
 
-// writeInput creates both sets, and the chain that records the ports after the firewalls.
+// writeInput creates both sets, and the chain that fills portsAfterFirewall. The rule that fills portsBeforeFirewall is written by
+// writePick.
 func (t *table) writeInput() {
 	const portCount = 65535
 	for _, set := range []string{portsBeforeFirewall, portsAfterFirewall} {
@@ -43,8 +44,9 @@ func (t *table) writeInput() {
 	// This priority puts the chain after the firewalls' filter chains, and just before the usual source NAT chains.
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	addRule(t.recordPort(portsAfterFirewall))
-	// Connections to local processes on virtual IP addresses (allVIPsSet) are not replicated to other hosts, so they need only the
-	// conntrack events that flow loggers use: NEW, RELATED and DESTROY.
+	// This chain also limits the conntrack events of connections to local processes on virtual IP addresses (allVIPsSet). The state of such
+	// connections is not replicated to other hosts, so the kernel only has to report the events that flow loggers use (loggedEvents): NEW,
+	// RELATED and DESTROY.
 	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), allVIPsSet))
 }
 
@@ -57,9 +59,9 @@ func BlockedPorts() ([]netip.AddrPort, error) {
 	}
 	defer reader.Close()
 	var found []netip.AddrPort
-	for _, f := range families() {
-		t := table{family: f, yieldCPU: func() {}, reader: reader}
-		blocked := map[uint64]bool{} // the ports seen before the firewalls, minus the ports seen after them
+	for _, f := range families() { // IPv4 and IPv6, which have separate tables
+		t := table{family: f, yieldCPU: func() {}, reader: reader} // only for reading the sets, with no pauses for other goroutines
+		blocked := map[uint64]bool{}                               // the ports seen before the firewalls, minus the ports seen after them
 		err := errors.Join(
 			t.listElements(portsBeforeFirewall, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
 			t.listElements(portsAfterFirewall, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))

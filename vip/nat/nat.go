@@ -26,13 +26,13 @@ const TableName = "headgate_services"
 // Network describes the host's interfaces, and the virtual IP addresses that it shares with the other gateway hosts. It is immutable.
 type Network struct {
 	Links []net.Interface
-	// Pooled lists the shared addresses that were assigned to services from a pool. All other ports are closed on them. VIPs lists the
-	// shared addresses from the host's configuration.
+	// Pooled lists the shared addresses that were assigned to services from a pool. On these addresses, all ports without a service are
+	// closed. VIPs lists the shared addresses from the host's configuration.
 	Pooled, VIPs []netip.Addr
 	// Routed lists the shared addresses that are announced over BGP. Spread is the subset that all hosts announce at once.
 	Routed, Spread []netip.Addr
-	// WithoutARP lists the routed addresses that lie inside a directly connected network. No host replies to ARP for them, so backends
-	// could not reply to them, and the host's own address is used as the NAT source instead.
+	// WithoutARP lists the routed addresses that lie inside a directly connected network. No host responds to ARP requests for such an
+	// address, so a backend in that network cannot send packets to it. The host's own address is used as the NAT source instead.
 	WithoutARP []netip.Addr
 	// ReplyPaths says where a shared address can be the NAT source. The backends' replies then follow that address when it moves, so
 	// another host can take over the connection. Everywhere else, the host's own address is used.
@@ -44,18 +44,18 @@ type Network struct {
 type ReplyPath struct {
 	Interface string
 	Network   netip.Prefix
-	// Routed selects the routed addresses instead of Network.
+	// If Routed is set, the path applies to the addresses that are announced over BGP, and the field Network is ignored.
 	Routed bool
 }
 
 // Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
 // namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
 //
-// A table has an open netlink connection (conn) only while its content in the kernel is known. Closing the table therefore makes the
-// next Apply write it from scratch.
+// A table has an open netlink connection (table.conn) only while this process knows the table's content in the kernel. Calling close on a
+// table therefore makes the next Apply write it from scratch.
 //
-// Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers.
-// That mode is needed when this host takes over a connection, whose numbers have advanced while another host forwarded it.
+// Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers. This
+// host needs that mode to take over a connection, because the sequence numbers have advanced while another host forwarded it.
 type Rules struct {
 	stateFile      string
 	reader         *nfnetlink.Socket
@@ -79,8 +79,8 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	// After an address has moved, vip/drain passes the packets of existing connections on to the host that serves them ("draining").
-	// Our rules must let those packets through, also for the addresses that a previous process has left in that state.
+	// After an address has moved, vip/drain passes the packets of existing connections on to the host that serves them ("draining"). A
+	// previous process may have left addresses that are still draining, so allow draining for those from the start.
 	inherited := drain.Addresses()
 	for _, f := range families() {
 		t := &table{family: f, yieldCPU: yield, reader: r.reader, drainable: map[string]bool{}}
@@ -111,9 +111,9 @@ func (r *Rules) Intact() bool {
 	return intact
 }
 
-// Apply brings the kernel in line with the services, which must have passed their Check. It re-examines the sysctls only if n is a
-// different pointer than in the last call. If a family has neither services nor pooled addresses, its table is removed and its sysctls
-// are restored.
+// Apply brings the kernel in line with the services, which must be valid according to Service.Check. It re-examines the sysctls only if n
+// is a different pointer than in the last call. If an address family has neither services nor pooled addresses, Apply removes its table and
+// restores its sysctls.
 func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
 	var errs []error
 	for i, t := range r.tables {
@@ -144,7 +144,8 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 // applyFamily does the work of Apply for the address family with index i.
 func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
-	// The table is needed for any pooled address or service. IP forwarding is needed for a service that no local process serves (s.Local).
+	// The table is needed if the family has any pooled address or service. IP forwarding is needed if a service is forwarded to backends. A
+	// service with s.Local is not forwarded, because a local process serves it.
 	needsTable := slices.ContainsFunc(n.Pooled, t.hasFamilyOf)
 	forwards := false
 	for key, s := range services {
@@ -156,7 +157,8 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 			t.allowDraining(key.Address.Addr())
 		}
 	}
-	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
+	// Once forwarding is on, keep it on for as long as the table exists. A service may have switched from forwarding to a local process, and
+	// still have forwarded connections.
 	hasEnabledForwardingSysctls := !r.changedSysctls.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
 	wasForwarding := r.needsForwarding[i] || hasEnabledForwardingSysctls
 	if needsTable && wasForwarding {
@@ -195,7 +197,7 @@ func (t *table) allowDraining(addresses ...netip.Addr) {
 // restrict forwarding are in place.
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
-	nextChanges := r.changedSysctls
+	nextChanges := r.changedSysctls // a copy, which enableForwarding stores before it changes the sysctls
 	isNewTable := t.conn == nil
 	if isNewTable {
 		if err := t.open(); err != nil {
@@ -218,12 +220,15 @@ func (r *Rules) configure(i int, n *Network) error {
 		t.writeSNATToVIP()          // the chains that use a shared address as the NAT source
 		t.writeSource(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
 	}
-	// Find out on which interfaces IP forwarding must be turned on. Also plan additions to the host's routing rules that select by source
-	// address, such as "ip rule from 192.0.2.0/24 lookup 100", so that they also apply to the packets of translated connections.
+	// Start with a plan that changes none of the host's routing rules.
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.needsForwarding[i] {
+		// Find out on which interfaces IP forwarding must be turned on.
 		nextChanges.Forwarding[i] = t.forwardingSysctls().neededScope(nextChanges.Forwarding[i], n.Links)
-		if plan, err := t.planSourceRouting(n); err == nil { // After an error, the rules stay as they are until SettingsChanged notices.
+		// The host may have routing rules that select by source address, such as "ip rule from 192.0.2.0/24 lookup 100". Plan the additions that
+		// make them apply to translated connections too. After an error, the routing rules stay as they are, until the periodic check
+		// SettingsChanged notices the difference.
+		if plan, err := t.planSourceRouting(n); err == nil {
 			routing = plan
 		}
 	}
@@ -238,7 +243,7 @@ func (r *Rules) configure(i int, n *Network) error {
 		return err
 	}
 	if isNewTable {
-		t.handle = t.readHandle() // lets Intact notice if the table is replaced
+		t.handle = t.readHandle() // the kernel's ID for the table, by which Intact notices if the table is replaced
 	}
 	if !r.needsForwarding[i] {
 		return nil
@@ -267,6 +272,7 @@ func (r *Rules) enableForwarding(i int, n *Network, nextChanges sysctlChanges, r
 
 // fillAddresses updates the nftables sets with the shared addresses and with the MAC addresses of the host.
 func (t *table) fillAddresses(n *Network) {
+	// The maps hold the raw bytes of the addresses, which are the keys of the nftables sets.
 	pooled := map[string]bool{}
 	shared := map[string]bool{}
 	for _, a := range n.Pooled {
@@ -297,7 +303,7 @@ func (t *table) fillAddresses(n *Network) {
 // removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.
 func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
-	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) {
+	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) { // this package has turned forwarding on somewhere
 		s := t.forwardingSysctls()
 		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
 			return err
@@ -308,8 +314,8 @@ func (r *Rules) removeFamily(i int, n *Network) error {
 		}
 	}
 	t.sourceRouted = nil
-	// The plan for an empty Network removes the routing rules that this package has added. A planning error can be ignored, because
-	// without the table those rules match no packet.
+	// Planning for an empty Network yields a plan that removes the routing rules that this package has added. A planning error can be ignored,
+	// because those rules match no packet once the table is gone.
 	routing, _ := t.planSourceRouting(&Network{})
 	return errors.Join(t.remove(), routing.apply())
 }

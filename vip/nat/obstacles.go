@@ -21,8 +21,10 @@ func SettingObstacles() []Obstacle {
 	return settingObstacles(func(key string) string { return sysctl("netfilter/nf_conntrack_" + key) })
 }
 
+// settingObstacles does the work of SettingObstacles. readSysctl("max") returns the value of net.netfilter.nf_conntrack_max.
 func settingObstacles(readSysctl func(key string) string) []Obstacle {
 	var list []Obstacle
+	// add reports a sysctl whose current value has a harmful effect, and recommends the value want.
 	add := func(key string, want int, effect string) {
 		list = append(list, Obstacle{
 			Message: fmt.Sprintf("net.netfilter.nf_conntrack_%s is %s: %s", key, readSysctl(key), effect),

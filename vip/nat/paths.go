@@ -38,7 +38,8 @@ func (r *Rules) NewPathChecker(defaultInterfaces []string) *PathChecker {
 	}
 }
 
-// Obstacle returns the setting that blocks a service on the given address and interface, or false if there is none.
+// Obstacle returns the host setting that blocks a service, whose clients reach the given address through the interface iface. The second
+// result is false if there is no such setting.
 func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	// Nothing is forwarded if a local process serves the port, or if there are no backends.
 	if s.Local || len(s.Peers) == 0 {
@@ -50,9 +51,10 @@ func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface str
 	return p.bridgeObstacle(s, interfaceFamily{iface, address.Is6()})
 }
 
-// reversePathObstacle detects a strict reverse path filter on an interface that only a source routing rule leads to. The filter runs
-// after DNAT, so it looks up the route back to the client from the pod's address. The rule for the service address does not match that
-// lookup, and the packet is dropped.
+// reversePathObstacle detects a strict reverse path filter (rp_filter) that drops a service's packets. Such a filter accepts a packet only
+// if the route back to its sender uses the interface on which it arrived. The filter runs after DNAT, so it looks up the route back from
+// the pod's address, and not from the service's address. If only a source routing rule for the service's address leads to that interface,
+// the lookup misses the rule, and the packet is dropped.
 //
 // For example, the default route uses eth0, and only "from 203.0.113.0/24 lookup 100" leads to eth1. A packet for 203.0.113.5 arrives on
 // eth1 and is translated to the pod 10.244.1.7. The route from that pod to the client uses eth0, so the filter rejects the packet.
@@ -66,6 +68,7 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 		mode := max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter"))
 		p.strictRPFilter[iface] = mode == "1"
 	}
+	// If the administrator has also written a source routing rule for the pods, assume that it fixes the lookup. One pod stands for all.
 	if !p.strictRPFilter[iface] || p.hasSourceRuleFor(s.Peers[0].Address.Addr()) {
 		return Obstacle{}, false
 	}

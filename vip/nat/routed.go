@@ -13,8 +13,8 @@ import (
 	"headgate/vip/drain"
 )
 
-// These chains handle virtual IP addresses (VIPs) that are announced over BGP, called "routed". If all hosts announce such an address
-// at once it is "spread", and routers may send its packets to any host.
+// This file writes the chains for virtual IP addresses (VIPs) that are announced over BGP. The code calls such an address "routed". If all
+// hosts announce it at once, it is also "spread", and routers may send its packets to any host.
 //
 // An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where
 // the next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination
@@ -43,7 +43,8 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	for _, a := range selected {
 		wanted[a] = f.hasFamilyOf(a)
 	}
-	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between.
+	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between. The VIPs are those
+	// from the address pools and those from the configuration.
 	previousWanted := false
 	for _, a := range slices.SortedFunc(slices.Values(slices.Concat(n.Pooled, n.VIPs)), netip.Addr.Compare) {
 		if wanted[a] && previousWanted {
@@ -91,11 +92,12 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 // over the connection.
 func (t *table) writeSNATToVIP() {
 	t.writeSpreadSNAT()
-	addRule := t.resetChain(&nftables.Chain{Name: "movable"})
+	addRule := t.resetChain(&nftables.Chain{Name: "movable"}) // writeSource sends connections here if their backend can reply to the VIP
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
-	// On other VIPs, TCP may use any source port from lowestPort on. The last rule covers UDP, and sets no port range.
+	// On other VIPs, TCP may use any source port from lowestPort on. The last rule covers UDP: it sets the source address to the connection's
+	// original destination, and leaves the choice of the port to the kernel.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
@@ -137,17 +139,19 @@ func hasDrainMark(kind uint32) part {
 //   - UnknownFlow: a packet to a service port, for a connection that this host does not know.
 //   - PossibleReply: perhaps a backend's reply to a connection that another host has forwarded.
 //
-// A possible reply goes to no service port, so our filter rules would drop it. It is accepted here instead. That opens no port:
-// the packet is first offered to the other hosts, and if it comes back, it has to pass the filter rules after all.
+// A possible reply is not addressed to a service port, so our other rules would drop it. This chain accepts it instead. That does not open
+// a port, because vip/drain first offers the packet to the other hosts. If no host takes it and it comes back, it has to pass our other
+// rules after all.
 func (t *table) writeClassification() {
-	const confirmed = 1 << 3 // IPS_CONFIRMED
-	const localFlow = 0
+	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack has seen the connection before this packet
+	const localFlow = 0      // the mark with none of vip/drain's bits
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	// Flows that this host knows: forwarded ones, and then any other tracked ones.
+	// First the connections that this host knows. A forwarded connection stays here. For another tracked TCP connection, vip/drain looks for a
+	// socket. Any other tracked flow stays here.
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
-	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // leave the decision to the socket lookup
+	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmp), returnToCaller)

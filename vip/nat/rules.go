@@ -19,8 +19,9 @@ import (
 // "ip daddr @service_addresses goto closed". isServiceFlow() matches the connections that these rules have translated.
 //
 // The rules also cooperate with the package vip/drain. When a virtual IP address (VIP) has moved to this host, its old connections still
-// live on the previous host. vip/drain has its own table, which sends a packet there if it finds no local socket for it. That test is
-// sometimes wrong, so the rules here correct it with the packet marks drain.Exempt (keep the packet) and drain.Foreign (pass it on).
+// live on the previous host. vip/drain has its own nftables table, which passes a packet on to the previous host if no local socket belongs
+// to the packet. That test is sometimes wrong, so the rules here correct it with two packet marks: drain.Exempt keeps the packet on this
+// host, and drain.Foreign passes it on.
 
 // These sets hold addresses.
 const (
@@ -32,7 +33,7 @@ const (
 
 // These sets and maps hold services, by address, protocol and port.
 const (
-	serviceSet = "services"  // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
+	serviceSet = "services"  // all services; the maps have the same keys, but before Linux 6.5, a rule cannot use a map as a set
 	kernelSet  = "in_kernel" // services that the kernel forwards, as opposed to a local process
 	screenMap  = "screens"   // jumps to a service's chain "screen"
 	pickMap    = "picks"     // jumps to a service's chain "pick"
@@ -52,7 +53,7 @@ const (
 const (
 	forwardChain = "forward"
 	lowestPort   = drain.LowestPort // the first port of the NAT source range
-	// afterConntrack is the first priority after connection tracking, which distinguishes requests from replies to the same port.
+	// afterConntrack is the first chain priority after connection tracking (-200). From there on, a rule can tell requests from replies.
 	afterConntrack = -199
 )
 
@@ -83,6 +84,7 @@ func (t *table) resetChain(c *nftables.Chain) func(...part) {
 	}
 }
 
+// resetBaseChain is like resetChain, but for a base chain, which is attached to a netfilter hook. A lower priority runs earlier.
 func (t *table) resetBaseChain(
 	name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority,
 ) func(...part) {
@@ -113,11 +115,11 @@ func (t *table) writeBase() {
 	t.writeExemption()
 	t.writeScreen()
 	t.writeTranslation()
-	t.writeInput()
+	t.writeInput() // the sets and the chain that detect ports which a firewall blocks
 }
 
-// addInheritedServices fills serviceSet with the services that a previous process has left in the kernel. Release 0.2 did not maintain
-// that set.
+// addInheritedServices fills serviceSet with the services that a previous process has left in the kernel. The set is rebuilt because that
+// process may have been release 0.2, which did not maintain it.
 func (t *table) addInheritedServices() {
 	elements := map[string][]nftables.SetElement{}
 	for k := range t.services {
@@ -129,11 +131,13 @@ func (t *table) addInheritedServices() {
 	}
 }
 
-// dispatchToService adds the rules that look up the packet's source or destination in a verdict map, and go to the service's chain. A
-// wildcard service matches all local addresses except for loopback and pooled addresses. condition may be nil.
+// dispatchToService adds the rules that look up the packet's source or destination (end) in a verdict map, and go to the chain of the
+// service that they find. condition is an additional match, or nil.
 func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName string, condition part) {
+	// First look for a service on exactly this address and port.
 	addRule(condition, dispatch(t.loadServiceKey(end), mapName))
 
+	// Otherwise look for a wildcard service on this port. Such a service matches all local addresses, except for loopback and pooled ones.
 	ipOffset := t.sourceOffset
 	if end == destination {
 		ipOffset += t.addressType.Bytes // In the IP header, the destination address follows the source address.
@@ -152,6 +156,7 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
 // 22 must not take that port away from SSH.
 func (t *table) preferLocalListeners(addRule func(...part)) {
+	// Write one rule for the forwarded services on a specific address, and one for those on the wildcard address.
 	for _, inKernel := range []part{
 		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
 	} {
@@ -170,6 +175,7 @@ func mayBeReply() part {
 // writeExemption marks the packets that the kernel forwards, so that vip/drain ignores them. They have no local socket, so vip/drain
 // would otherwise send them to the VIP's previous owner.
 func (t *table) writeExemption() {
+	// This chain runs just before the main chain of vip/drain.
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	addRule(t.destinationNotIn(drainableSet), accept())
 	// Exempt requests to forwarded services. A wildcard service counts only if the address has no service of its own on that port.
@@ -183,6 +189,7 @@ func (t *table) writeExemption() {
 
 // writeMarks writes the chains that clear the packet marks for vip/drain, and then set the marks for routing rules.
 func (t *table) writeMarks() {
+	// This chain runs just after the last chain of vip/drain that reads the marks on prerouting.
 	addRule := t.resetBaseChain("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
 	isMarked := anyBit(meta(expr.MetaKeyMARK, regFirst), markBits)
 	addRule(isMarked, t.destinationIn(drainableSet), setDrainMark(0))
@@ -205,7 +212,7 @@ func (t *table) writeScreen() {
 	// The base chains jump to these three chains, which must therefore exist first.
 	t.writeStrayReplies()
 	t.writeClosed()
-	t.writeClassification()
+	t.writeClassification() // classificationChain, which tells vip/drain whether conntrack knows a packet's connection
 
 	t.writeIncomingScreen()
 
@@ -229,14 +236,15 @@ func (t *table) writeStrayReplies() {
 // writeIncomingScreen writes the base chain for the packets that arrive from the network.
 func (t *table) writeIncomingScreen() {
 	addRule := t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	// vip/drain marks the packets to VIPs that are announced over BGP as Unclassified. Tell it whether conntrack knows their flow.
+	// vip/drain gives the mark Unclassified to the packets for VIPs that are announced over BGP. classificationChain refines that mark.
 	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: classificationChain}})
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
 
-	// If a process listens on the VIP itself, vip/drain finds its listening socket even for a packet of the previous host's connection.
-	// Conntrack can tell the difference: the packet is no SYN, but its flow is unknown. Mark such a packet as Foreign.
+	// Suppose that a local process listens on the VIP itself. vip/drain then finds the listening socket and keeps the packet, even if the
+	// packet belongs to a connection of the previous host. Conntrack can recognize such a packet: it is not a SYN, but its flow is unknown.
+	// Mark it as Foreign.
 	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	markForeign := func(mayHaveListener part) {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
@@ -248,6 +256,7 @@ func (t *table) writeIncomingScreen() {
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	// No service has matched. All other ports of a pooled VIP are closed, but a configured VIP may serve any local program.
 	addRule(t.destinationIn(pooledSet), goTo("closed"))
+	// A backend's packet for an unknown connection must not reach the host's TCP stack (see writeStrayReplies).
 	addRule(isUnknownFlow, mayBeReply(), t.destinationIn(allVIPsSet), continuesTCP(), goTo("stray"))
 }
 
@@ -264,7 +273,7 @@ func (t *table) writeClosed() {
 
 // writeTranslation writes the base chains that pass new connections to their service's chain "pick".
 func (t *table) writeTranslation() {
-	// The priority lets the host's own port forwarding rules run first.
+	// This priority is a little later than the usual one for destination NAT, so the host's own port forwarding rules run first.
 	addRule := t.resetBaseChain("pick", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+20)
 	addRule(isLocal(destination, expr.CmpOpNeq), accept()) // Ignore packets that are not addressed to this host.
 	t.preferLocalListeners(addRule)
@@ -283,9 +292,9 @@ func (t *table) writeTranslation() {
 
 // writeSource writes the chain that chooses the source address with which a connection reaches its backend.
 //
-// The VIP is preferred. After a failover, the backend's replies then follow the VIP to the new host, and the connection survives.
-// Where backends cannot reply to the VIP, the connection gets this host's address (masquerade), and a failover breaks it.
-// The chain runs before any masquerade rule of the host.
+// The VIP is the preferred source. After a failover, the backend's replies then follow the VIP to the new host, and the connection
+// survives. Where backends cannot reply to the VIP, the connection gets this host's address (masquerade), and a failover breaks it. The
+// first matching rule decides. The chain runs before any masquerade rule of the host.
 func (t *table) writeSource(replyPaths []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
@@ -297,7 +306,8 @@ func (t *table) writeSource(replyPaths []ReplyPath) {
 	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
 	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(isServiceFlow(), notActive, masquerade)
-	// A NAT chain sees only a connection's first packet. If that is no SYN, the connection has arrived without its replicated entry.
+	// A NAT chain sees only the first packet that conntrack gets of a connection. If that packet is not a SYN, the connection began on another
+	// host, and its conntrack entry was not replicated to this host.
 	addRule(isServiceFlow(), continuesTCP(), count(uncopiedCounter))
 	// Backends cannot reply to VIPs for which no host answers ARP.
 	for _, addresses := range t.withoutARP {
@@ -313,6 +323,7 @@ func (t *table) writeSource(replyPaths []ReplyPath) {
 			addRule(isServiceFlow(), leavesByInterface, addresses.matches(serviceAddress), goTo("movable"))
 		}
 	}
+	// No reply path has matched.
 	addRule(isServiceFlow(), count(unprotectedCounter), masquerade)
 }
 
@@ -329,6 +340,7 @@ func (t *table) writeForward(scope forwardingScope) {
 	addRule = t.resetBaseChain(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, beforeFirewalls)
 	addRule(isServiceFlow(), goTo("translated"))
 	addRule(bridged(), accept())
+	// scope says where this package has turned IP forwarding on: on the interfaces with these indexes, or on all.
 	for _, index := range scope.Interfaces {
 		arrivesOnInterface := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpEq, nativeEndian(uint32(index))...)
 		addRule(arrivesOnInterface, drop())

@@ -19,19 +19,22 @@ import (
 )
 
 // This file writes the nftables objects that load-balance one service, such as TCP on 192.0.2.10:5432. Each service has two chains:
-// "screen" filters and counts every packet, and "pick" chooses the backend of a new connection. Four table-wide objects are keyed by
-// the service's address, protocol and port: screenMap and pickMap jump to these chains, serviceSet lists all services, and kernelSet
-// lists the services that the kernel forwards to backends.
+// "screen" filters and counts every packet, and "pick" chooses the backend of a new connection. The table has two maps and two sets that
+// are shared by all services, and keyed by a service's address, protocol and port:
+//   - screenMap and pickMap jump to the service's two chains.
+//   - serviceSet lists all services.
+//   - kernelSet lists the services that the kernel forwards to backends, as opposed to those that a local process serves.
 //
 // A rule is a sequence of parts, each of which is a match or an action. Parts pass values through the registers regFirst and regSpare.
 // For example, addRule(notInSet(t.loadIP(source, regFirst), "x"), drop()) is "ip saddr != @x drop".
 
 const (
-	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that they choose
-	// alike.
+	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that every host
+	// chooses the same backend for a connection.
 	hashSeed = 0x68676c34
-	// A slot is a hash bucket that maps to one backend, and firstSlot is the number of the first. The rules borrow the packet's priority
-	// field to hold the slot. Traffic control reads that field as a class ID, so the numbers start at a class that is unlikely to be in use.
+	// A slot is a hash bucket that maps to one backend. A service's slots are numbered from firstSlot on. The rules store a packet's slot
+	// number in its priority field. Linux traffic control (tc) reads that field as a class ID, so firstSlot is a class ID that is unlikely to
+	// be in use.
 	firstSlot = 0x68670000
 	// maxClients limits the session affinity entries of a service. Further clients get a backend by the hash of their address.
 	maxClients = 1 << 16
@@ -70,8 +73,9 @@ func protocolOf(k forward.Key) byte {
 	return unix.IPPROTO_TCP
 }
 
-// serviceSetKey returns a service's key in the table's sets. suffix must be appended to the sets' names, because wildcard services
-// have separate sets. Each field of the key is padded to a multiple of 4 bytes.
+// serviceSetKey returns a service's key in the table's shared sets and maps: address, protocol and port, each padded to a multiple of 4
+// bytes. A service on the wildcard address, such as 0.0.0.0, has no address in its key, and belongs in separate sets and maps. Append
+// suffix to the name of a set or map to get the right one.
 func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, bigEndian(k.Address.Port()), []byte{0, 0})
 	if k.Address.Addr().IsUnspecified() {
@@ -100,7 +104,8 @@ func (t *table) writeService(s *forward.Service) {
 		t.services[s.Key] = installedService{Service: s, sets: old.sets}
 		return
 	}
-	// The shared session affinity chain refers to the service's maps, so empty it first. It is refilled after the last service.
+	// One chain stores the session affinity entries of all services. Its rules refer to this service's maps, which may be deleted below, so
+	// empty that chain first. It is refilled after the last service has been written.
 	t.clearAffinityChain()
 	for _, objectKind := range serviceCounters() {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(s.Key, objectKind)})
@@ -112,7 +117,7 @@ func (t *table) writeService(s *forward.Service) {
 		}
 	}
 	t.registerService(s.Key)
-	// kernelSet lists only forwarded services, so take a service out again if a local process serves it.
+	// registerService has also added the service to kernelSet. That is wrong if a local process serves it, so take it out again.
 	if s.Local {
 		key, suffix := serviceSetKey(s.Key)
 		t.deleteElements(kernelSet+suffix, nftables.SetElement{Key: key})
@@ -152,7 +157,8 @@ func (t *table) deleteService(k forward.Key) {
 	for _, objectKind := range serviceCounters() {
 		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
-	t.transactionWeight += 10 * ruleWeight // transactionWeight estimates the size of the pending transaction; the deletions count as ten rules
+	// transactionWeight estimates the size of the pending transaction. Count all the deletions above as ten rules.
+	t.transactionWeight += 10 * ruleWeight
 	delete(t.services, k)
 }
 
@@ -161,7 +167,7 @@ func (t *table) deleteService(k forward.Key) {
 func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "screen")})
 	addRule(isReply(), count(serviceObjectName(s.Key, "out")), accept())
-	if s.Restricted {
+	if s.Restricted { // only clients from s.Sources may connect
 		set := serviceObjectName(s.Key, "sources")
 		t.addSet(&nftables.Set{Name: set, KeyType: t.addressType, Interval: true})
 		t.conn.FlushSet(t.set(set))
@@ -169,7 +175,8 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
-	// With direct server return, packets are passed to a node without NAT. If the service uses it, add the jump to its chains.
+	// With direct server return, packets are passed to a Kubernetes node without NAT. If the service uses it, writeDirect writes the chains
+	// for that, and adds a jump to them here.
 	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself, so drop them. The exception is a TCP packet
@@ -216,9 +223,10 @@ func (t *table) writePick(s *forward.Service) []string {
 	slotMap := t.createSlotMap(s)
 	sets := []string{slotMap}
 
-	// Mark the connection as headgate's. The bit Active lets it use the virtual IP address as its NAT source. Without that bit, it gets
-	// the host's own address.
+	// Set the bit conntrack.Mark, which identifies the connection as headgate's.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
+	// A connection with the bit conntrack.Active may reach its backend with the virtual IP address as its source. Without that bit, source NAT
+	// gives it the host's own address, which is what Masquerade asks for.
 	if !s.Masquerade {
 		addRule(t.destinationIn(allVIPsSet), markFlow(conntrack.Active))
 	}
@@ -226,7 +234,8 @@ func (t *table) writePick(s *forward.Service) []string {
 		sets = append(sets, t.pickByAffinity(s, addRule)...)
 	}
 
-	// Hash the client's address and port to a slot number, which slotHash leaves in the packet's priority field. Then load that field.
+	// Hash the client's address and port (t.sender) to a slot number. slotHash leaves that number in the packet's priority field, and meta
+	// loads it from there into regFirst.
 	loadSlot := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
 	// The lookup leaves the backend's address in regFirst, and its port in the register after the address.
 	loadBackend := lookupInMap(loadSlot, slotMap, regFirst)
@@ -248,7 +257,7 @@ func (t *table) createSlotMap(s *forward.Service) string {
 	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
 	t.addSet(&nftables.Set{
 		Name: name, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
-		Size: 2 * uint32(s.SlotCount()),
+		Size: 2 * uint32(s.SlotCount()), // room for the old and the new element of every slot, which one transaction deletes and adds
 	})
 	t.conn.FlushSet(t.set(name))
 	t.writeSlots(s, nil)
@@ -281,10 +290,11 @@ func (t *table) dnatFromRegisters(addressRegister, portRegister uint32) part {
 	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
 }
 
-// writeSlots updates the slots whose backend has changed. A slot without a backend has no element, so its connections are rejected.
+// writeSlots updates the slots whose backend has changed. old has the previous backend of each slot, and is nil if the map is empty. A slot
+// without a backend has no element in the map, so its connections are rejected.
 func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 	var deleted, added []nftables.SetElement
-	next := s.Slots() // like old, nil if there are no backends
+	next := s.Slots() // the new backend of each slot; nil if the service has no backends
 	for i := range s.SlotCount() {
 		if old != nil && next != nil && old[i] == next[i] {
 			continue

@@ -66,16 +66,16 @@ func (f family) forwardingSysctls() forwardingSysctls {
 	return forwardingSysctls{conf: "ipv6/conf/"}
 }
 
-// neededScope returns the scope in which this package is responsible for forwarding: where it has turned forwarding on before (old),
-// and where forwarding is still off. The scope is empty if the
-// administrator has enabled forwarding globally, because the host is then meant to be a router.
+// neededScope returns the scope in which this package is responsible for forwarding. That is everywhere it has turned forwarding on before
+// (old), and everywhere forwarding is still off. The scope is empty if the administrator has enabled forwarding globally, because the host
+// is then meant to be a router.
 func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
 	if sysctl(s.conf+"all/forwarding") != "0" {
-		// Forwarding is on globally. Turning it on also sets default/forwarding to 1, but this package (setGlobal) restores that to 0.
-		// So a value of 1 means that the administrator has enabled forwarding.
+		// Forwarding is on globally, so find out who has turned it on. Writing all/forwarding also sets default/forwarding to 1. When this
+		// package does that (setGlobal), it restores default/forwarding to 0 afterwards. So a value of 1 means that it was the administrator.
 		return forwardingScope{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
 	}
-	if s.perInterface == "" {
+	if s.perInterface == "" { // the kernel can only enable forwarding globally
 		return forwardingScope{All: true}
 	}
 	var scope forwardingScope
@@ -105,8 +105,8 @@ func (s forwardingSysctls) set(scope forwardingScope, links []net.Interface, val
 	return errors.Join(errs...)
 }
 
-// setGlobal changes IPv6's global forwarding setting, and undoes its side effects. Normally that setting also switches each interface
-// to router mode, which ignores router advertisements and deletes the default routes learned from them.
+// setGlobal changes IPv6's global forwarding setting, and undoes its side effects. Normally that setting also switches each interface to
+// router mode, in which the kernel ignores router advertisements, and deletes the default routes that it has learned from them.
 func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error {
 	if sysctl(s.conf+"all/forwarding") == value {
 		return nil
@@ -114,6 +114,7 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 	var errs []error
 	type savedSysctl struct{ key, value string }
 	var restore []savedSysctl
+	// Remember the setting of each interface, and the default for new interfaces, to restore them after the global change.
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
 		forwardingKey := s.conf + l.Name + "/forwarding"
 		acceptRAKey := s.conf + l.Name + "/accept_ra"
@@ -131,10 +132,8 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 }
 
 // SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
-// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6.
-// t.forwarding is the scope that was last
-// applied.
 func (r *Rules) SettingsChanged() bool {
+	// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6.
 	for i, t := range r.tables {
 		if !r.needsForwarding[i] || r.lastNetwork[i] == nil { // this family does not forward, or has not been applied
 			continue
@@ -143,7 +142,8 @@ func (r *Rules) SettingsChanged() bool {
 		links := r.lastNetwork[i].Links
 		// With an empty old scope, neededScope returns only the places where forwarding is currently off. isOff is true if there are any.
 		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
-		// The scope changes, for example, if the administrator enables forwarding globally.
+		// t.forwarding is the scope that was last applied. The needed scope changes, for example, if the administrator enables forwarding
+		// globally.
 		scopeChanged := !s.neededScope(t.forwarding, links).equal(t.forwarding)
 		if isOff || scopeChanged {
 			return true

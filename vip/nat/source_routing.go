@@ -13,11 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file makes forwarded services work on hosts that have a source routing rule for a virtual IP address's (VIP's) network, such as
-// "from 203.0.113.0/24 lookup 100". The kernel routes a packet before it rewrites the source address, which causes two problems.
+// This file makes forwarded services work on hosts whose administrator has written a source routing rule for the network of a virtual IP
+// address (VIP), such as "from 203.0.113.0/24 lookup 100". The kernel routes a packet before NAT rewrites its source address, which causes
+// two problems.
 //
-// A reply still has the pod's source address, so the rule misses it. Replies from such a VIP therefore get a packet mark, and the rule
-// gets a twin that matches this mark: "fwmark <the network's mark> lookup 100".
+// When a reply is routed, its source is still the pod's address and not the VIP, so the rule does not match it. Replies that will get such
+// a VIP as their source therefore get a packet mark. The rule gets a twin, which is a copy that matches this mark instead of the source:
+// "fwmark <the network's mark> lookup 100".
 //
 // A request from a client in that network does match the rule, which would route it away from the pod. Such requests get another mark,
 // and a jump rule lets them skip the administrator's rule: "fwmark <requestMark> goto <the priority of the next rule>".
@@ -25,8 +27,9 @@ import (
 const (
 	// headgateRuleProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
 	headgateRuleProtocol = 171
-	// The marks have the form 0x3NN00000. The 3 is markBits, the two bits that headgate reserves in the packet mark. In a reply's mark,
-	// NN is the index of its network, from 0x00 to 0xfe. Requests use 0xff. The low 20 bits stay clear, because other programs use them.
+	// The marks have the hexadecimal form 0x3NN00000. The 3 is markBits, the two bits that headgate reserves in the packet mark. In a reply's
+	// mark, NN is the index of its network in sourceRouting.networks, from 0x00 to 0xfe. Requests use 0xff. The low 20 bits stay clear,
+	// because other programs use them.
 	networkShift = 20
 	maxNetworks  = 255
 	networkBits  = maxNetworks << networkShift
@@ -45,7 +48,7 @@ type sourceRouting struct {
 // planSourceRouting reads the host's routing rules of one IP family, and works out which twins and jumps to add and to delete.
 func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
-	rules, err := netlink.RuleList(int(f.table.Family)) // NFPROTO_IPV4 and AF_INET are equal, as are those of IPv6
+	rules, err := netlink.RuleList(int(f.table.Family)) // nftables and netlink use the same numbers for IPv4 and IPv6
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return plan, nil // the kernel has no policy routing
 	} else if err != nil {
@@ -65,6 +68,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 			plan.networks = append(plan.networks, from)
 		}
 	}
+	// Sort the most specific network first, and keep only as many networks as the marks can distinguish.
 	slices.SortFunc(plan.networks, func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), a.Addr().Compare(b.Addr())) })
 	plan.networks = plan.networks[:min(len(plan.networks), maxNetworks)]
 	// A reply carries only one mark, that of its most specific network. With rules for 10.0.0.0/16 and 10.0.1.0/24, a reply from 10.0.1.5
@@ -81,9 +85,9 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority.
-// For example, such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99, and goes
-// to 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
+// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority. For
+// example, suppose that two such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99,
+// and goes to 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
 func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 	mustNotSkip := map[int]bool{0: true} // there is no room for a jump before priority 0
 	for _, r := range rules {
@@ -178,7 +182,7 @@ func (t *table) writeRoutingMarks() {
 	const originalDirection = 0 // IP_CT_DIR_ORIGINAL
 	isRequest := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
 	requestedVIP := ct(expr.CtKeyDST)             // conntrack's record of the connection's destination before DNAT
-	for number, network := range t.sourceRouted { // the networks of the applied plan
+	for number, network := range t.sourceRouted { // t.sourceRouted is sourceRouting.networks of the current plan
 		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(requestedVIP, network), setMark(networkMark(number)))
 		addRule(isRequest, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}

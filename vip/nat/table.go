@@ -120,7 +120,7 @@ func (t *table) close() {
 	t.addAffinityRule = nil
 }
 
-// These are types of netlink attributes.
+// These numbers identify netlink attributes.
 const (
 	tableNameAttribute   = 1 // the table's name; it has this type in messages about tables, chains, rules and sets alike
 	tableHandleAttribute = 4 // NFTA_TABLE_HANDLE
@@ -167,7 +167,8 @@ func (t *table) readHandle() (handle uint64) {
 
 // intact returns false if another program has deleted, replaced or flushed the table.
 func (t *table) intact() bool {
-	// A flush keeps the table and its handle, but empties the chains. The forward chain always has rules otherwise.
+	// A flush keeps the table and its handle, but empties the chains. The chain forwardChain always has rules, so it is empty only after a
+	// flush.
 	rules := 0
 	err := t.list(unix.NFT_MSG_GETRULE, func(nfnetlink.Attributes) { rules++ }, nfnetlink.Text(unix.NFTA_RULE_CHAIN, forwardChain)...)
 	return err == nil && rules > 0 && t.readHandle() == t.handle
@@ -176,7 +177,7 @@ func (t *table) intact() bool {
 func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.table, Name: name} }
 
 func (t *table) addSet(s *nftables.Set) {
-	// Rules refer to sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
+	// Rules refer to sets by name, so the ID is arbitrary. It is set only to keep the library from taking one from its global counter.
 	s.ID = 1
 	s.Table = t.table
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
@@ -212,6 +213,7 @@ func (t *table) replaceSet(set string, keys map[string]bool) {
 	t.setContents[set] = maps.Clone(keys)
 }
 
+// commit sends the pending transaction to the kernel, and waits for the result.
 func (t *table) commit() error {
 	defer t.yieldCPU()
 	t.transactionWeight = 0

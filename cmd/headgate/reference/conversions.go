@@ -18,7 +18,7 @@ func renderConversionsPage() string {
 	text := "# What `headgate migrate` converts\n\nThe command reports any field that is not listed here. " +
 		"If such a field might restrict access, its routes fail closed. " +
 		"[The how-to](../howto/from-other-gateways.md) has the steps.\n"
-	// The first pair keeps a pipe that is already escaped from being escaped twice.
+	// Escape the pipes, which would end a table cell. Replacing `\|` by itself keeps an already escaped pipe from being escaped twice.
 	escapePipes := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace
 	for _, product := range converted.All() {
 		text += fmt.Sprintf("\n## %s\n\n| from | to | note |\n|---|---|---|\n", product.Name)

@@ -105,7 +105,7 @@ Ingresses and routes refer to these kinds by name, in an annotation or an 'Exten
 
 // renderProductsPage fills the three tables of productsTemplate with the products that headgate recognizes.
 func renderProductsPage() string {
-	// codeList formats a table cell such as "`a`, `b`", without a prefix before the words.
+	// codeList formats words as a table cell, such as "`a`, `b`". The cell is empty if there are no words.
 	codeList := func(words []string) string {
 		if len(words) == 0 || words[0] == "" {
 			return ""

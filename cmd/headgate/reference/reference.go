@@ -43,7 +43,7 @@ func Pages(root *cobra.Command) map[string]string {
 
 func renderCLIPage(root *cobra.Command) string {
 	var b strings.Builder
-	common := &pflag.FlagSet{SortFlags: true}
+	common := &pflag.FlagSet{SortFlags: true} // writeCommandSection collects the flags that many commands share in here
 	for _, top := range root.Commands() {
 		for _, cmd := range append([]*cobra.Command{top}, top.Commands()...) {
 			if top.IsAvailableCommand() && cmd.IsAvailableCommand() {
@@ -55,8 +55,9 @@ func renderCLIPage(root *cobra.Command) string {
 		common.FlagUsages() + "```\n" + b.String()
 }
 
-// writeCommandSection writes the section for one command. Flags that many commands share are collected in common, so that the page
-// describes them once. The section only lists their names, unless this command gives them another help text or default.
+// writeCommandSection writes the section for one command. It adds the flags that many commands share to common, so that the page describes
+// them only once. The section lists just the names of those flags. If this command has another help text or default for a shared flag, the
+// section describes that flag in full.
 func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet) {
 	fmt.Fprintf(b, "\n## %s\n\n%s.\n\n```text\n%s\n```\n", cmd.CommandPath(), cmd.Short, strings.TrimSpace(cmd.Long))
 	if cmd.Example != "" {
@@ -195,6 +196,7 @@ An *endpoint* is an address that a request is sent to: usually a pod.
 | annotation | values | default | scope | risk | meaning |
 |---|---|---|---|---|---|
 `, inlineCode(annotations.DefaultPrefix+"/"))
+	// The package all lists the annotations of all filters.
 	for _, a := range all.Annotations() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", a.Name, escapeCell(a.Values), escapeCell(a.Default), a.Scope, a.Risk,
 			escapeCell(a.Doc+" Example: `"+a.Example+"`."))
@@ -266,7 +268,7 @@ route are served for five more minutes. If a worker is killed, at most the last 
 | metric | type | labels | meaning |
 |---|---|---|---|
 `)
-	for _, f := range lua.Families() {
+	for _, f := range lua.Families() { // the metric families that the proxy's Lua code declares
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.Name, f.Kind, inlineCode(f.Labels), escapeCell(f.Help))
 	}
 	b.WriteString(`

@@ -25,22 +25,24 @@ func fromIngress(in *filter.Ingress) {
 	if _, present := in.RawAnnotation(secretAnnotation); !present { // An annotation with an invalid value counts as present.
 		return
 	}
-	config := annotations.Get[claim.ClientCertificates](in.Values) // the settings that the Parse functions below have filled in
+	config := annotations.Get[claim.ClientCertificates](in.Values) // filled in by the Parse functions in declareAnnotations
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
-	config.Depth = max(config.Depth, 1)
+	config.Depth = max(config.Depth, 1) // without the annotation, Depth is 0, and the default is 1
 	verificationOff := config.Verify == model.VerifyNothing
 	_, hasMatchCN := in.RawAnnotation(matchCNAnnotation)
 	hasValidSubjectPattern := config.Subject != ""
 	if hasMatchCN && (!hasValidSubjectPattern || verificationOff) {
-		// The user wants to admit only certain subjects, but that check cannot work. Fail closed: require a certificate, and name no CA,
-		// so that no client can be verified. Client certificates apply to the whole host, so this also covers its other Ingresses.
+		// The user wants to admit only certain subjects, but the pattern is invalid, or no certificate is requested. Fail closed: require a
+		// certificate, and name no CA, so that no client can be verified. Client certificates apply to the whole host, so this also rejects the
+		// clients of the host's other Ingresses.
 		config = claim.ClientCertificates{Verify: model.VerifyAlways}
 	} else if verificationOff {
 		return
 	}
 	in.IngressTLS.ClientCertificates = &config
-	// Suppose that an edit changes "optional" to "on", but also has a mistake elsewhere. The last good version of the Ingress would
-	// admit too many clients. It stays in use only if its fingerprint equals that of the new version, so these settings are part of it.
+	// If an edit makes an Ingress invalid, its last good version stays in use, but only if both versions have the same AccessFingerprint. Add
+	// these settings to the fingerprint. Otherwise an edit that changes "optional" to "on", but has a mistake elsewhere, would leave the old
+	// version in use, which admits too many clients.
 	in.AccessFingerprint += fmt.Sprint(config.Verify, config.Depth)
 	in.Filters.Bytes += estimatedFilterBytes(&config)
 }
@@ -73,7 +75,8 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
 		Values: annotations.WordValues(verifyModes), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
-		DefaultIfInvalid: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
+		// An invalid value falls back to the default. That is safe, because the default is the strictest value.
+		DefaultIfInvalid: true, NoEffectReason: missingCAReason,
 		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
 		LeavesCheckIncomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""

@@ -17,7 +17,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Prototype:                Filter{},
-		Access:                   filter.Restricts,
+		Access:                   filter.Restricts,              // an access check, so it fails closed
 		Module:                   "clientcertificate.handler",   // the Lua module that runs the filter
 		FieldsIrrelevantToAccess: []string{"errorPage", "pass"}, // the JSON fields that do not change who is admitted
 		Annotations:              declareAnnotations(), Ingress: fromIngress,
@@ -34,8 +34,9 @@ func Kind() filter.Kind {
 
 // Filter says which certificates a route admits.
 type Filter struct {
-	// Authority is a hash of the name of the Secret with the CA, as 32 hex digits. A worker whose nginx.conf has a different CA
-	// for the host responds with 503. The hash ignores the Secret's content, so that a new revocation list does not fail any request.
+	// Authority is a hash of the name of the Secret with the CA, as 32 hex digits. nginx.conf determines which CA verifies a handshake. If a
+	// worker's nginx.conf still has another CA for the host, the worker responds with 503. The hash ignores the Secret's content, so that a
+	// new revocation list in the same Secret does not fail any request.
 	Authority string                   `json:"authority" show:"plain"`
 	Verify    model.ClientVerification `json:"verify" show:"plain"`
 	// Subjects are PCREs. Each must match the subject of the certificate (RFC 2253).

@@ -17,12 +17,12 @@ function _M.register(meta, worker_id, load_number, now)
     local marker_key = "load of worker " .. worker_id
     if meta:get(marker_key) == load_number then
         meta:safe_set(LAST_TIME_KEY, now)
-        meta:safe_add(COUNT_KEY, 0)
+        meta:safe_add(COUNT_KEY, 0) -- creates the counter if it is missing, because incr needs an existing key
         meta:incr(COUNT_KEY, 1)
     end
     meta:safe_set(marker_key, load_number)
     return function()
-        if meta:get(marker_key) == load_number then -- after a reload, the mark belongs to a newer worker
+        if meta:get(marker_key) == load_number then -- after a reload, a newer worker has overwritten the key, and still needs it
             meta:delete(marker_key)
         end
     end

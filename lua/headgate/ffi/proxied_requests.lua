@@ -68,8 +68,9 @@ local function connection_of(node)
     return connection
 end
 
--- The stack for the in-order walk of nginx's timer tree. The top entry is the current node, and the others are its unvisited
--- ancestors. It is a C array, because a Lua table would allocate an object per pointer. No red-black tree is 128 levels deep.
+-- The stack for the in-order walk of nginx's timer tree. stack[depth] is the current node, and the entries below it are its unvisited
+-- ancestors. The stack is a C array, because a Lua table would allocate an object for each pointer. 128 entries are enough for any
+-- red-black tree that fits into memory.
 local stack = ffi.new("headgate_timer_node *[128]")
 
 --- Walk the timers in the order of their deadlines. For each timer that belongs to a connection, call describe(connection, argument),
@@ -91,7 +92,8 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
             -- The left subtree is done, so visit the node above it, and continue with that node's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
-            -- Never stop between two timers with the same deadline. The next batch starts at that deadline, and would repeat the first.
+            -- Never stop between two timers with the same deadline. The next batch would start at that deadline, and visit the first timer
+            -- again.
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
@@ -105,7 +107,7 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
             stack[depth] = stack[depth].right
         elseif tonumber(stack[depth].key) < from_deadline then -- this node and its left subtree are too early
             stack[depth] = stack[depth].right
-        else
+        else -- descend into the left subtree first
             stack[depth + 1] = stack[depth].left
             depth = depth + 1
         end
@@ -121,7 +123,7 @@ end
 
 --- @treturn number|nil the key of the request that uses this connection to a peer; nil unless that key is in wanted_keys
 local function request_key_of(connection, wanted_keys)
-    local request = connection.data
+    local request = connection.data -- not necessarily a request, so the next lines check it before they use it
     local request_key = tonumber(cast(INTEGER, request))
     if not wanted_keys[request_key] or request.signature ~= REQUEST_SIGNATURE then
         return nil
@@ -146,7 +148,8 @@ function _M.list_waiting(wanted_keys, from_deadline, limit)
     return collect_from_timers(request_key_of, wanted_keys, from_deadline, limit)
 end
 
--- Return the mask of a connection's flag "idle". layout has measured the flag "reusable", and "idle" is the next lower bit.
+-- Return the mask of a connection's flag "idle". The module layout has found the mask of the flag "reusable". "idle" is the next lower bit,
+-- so its mask is half as large.
 local function idle_flag_mask()
     return layout.table_shape.reusable_flag / 2
 end
@@ -179,7 +182,7 @@ end
 --   the host and changes whenever a request uses the connection
 -- @treturn number|nil from_deadline for the next batch; batches work as in list_waiting()
 function _M.list_idle(from_deadline, limit)
-    if not fits.overload then -- this group includes the flags of a connection
+    if not fits.overload then -- the declarations for overload protection include the flags of a connection, which are needed here
         return {}
     end
     return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, limit)
@@ -193,7 +196,7 @@ function _M.remote_address(connection)
         and ffi.string(address, length[0]) or ""
 end
 
---- Both families of sockaddr have the port in their third and fourth byte.
+--- Return the port of a sockaddr. For both IPv4 and IPv6, it is in the third and fourth byte, with the high byte first.
 local function port_of(sockaddr)
     return sockaddr[2] * 256 + sockaddr[3]
 end
@@ -247,12 +250,12 @@ local function current_try(request)
     return current
 end
 
---- Has the peer sent the response headers?
+--- Report whether the peer has sent the response headers.
 function _M.has_response(request)
     return cast(INTEGER, current_try(request).header_time) >= 0 -- it is -1 until the headers arrive
 end
 
---- Has nginx seen the client close its connection, or reset its stream of HTTP/2 or HTTP/3?
+--- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream.
 function _M.client_has_left(client)
     if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
         return true
@@ -275,7 +278,7 @@ function _M.is_abandoned(request)
     return not is_being_cached and current_try(request).status ~= SWITCHING_PROTOCOLS
 end
 
---- Milliseconds since the first try began.
+--- Return the milliseconds since the first try began.
 function _M.age_ms(request)
     local age = tonumber(C.ngx_current_msec - request.upstream.peer.start_time)
     return age
@@ -291,7 +294,7 @@ end
 --- Read an nginx variable of the request.
 -- @treturn string|nil
 function _M.variable(request, name)
-    local hash = C.ngx_hash_key(name, #name)
+    local hash = C.ngx_hash_key(name, #name) -- nginx looks a variable up by its name and the hash of that name
     local value = C.ngx_http_get_variable(request, ffi.new("headgate_name", #name, name), hash)
     if value == nil or band(value.bits, VALUE_NOT_FOUND) ~= 0 then
         return nil
@@ -300,7 +303,7 @@ function _M.variable(request, name)
     return text
 end
 
---- When the read from the peer times out, in milliseconds of nginx's clock.
+--- Return when the read from the peer times out, in milliseconds of nginx's clock.
 function _M.read_deadline(request)
     local deadline = tonumber(request.upstream.peer.connection.read.timer.key)
     return deadline

@@ -12,8 +12,9 @@ local function from_hex(digits)
     return char(tonumber(digits, 16))
 end
 
---- Convert a list, as decoded from the daemon's JSON, into the form that admits() takes. Both families are sorted lists of range
--- bounds. IPv4 bounds are numbers. IPv6 bounds arrive as hexadecimal digits and become 16-byte strings.
+--- Convert a list, as decoded from the daemon's JSON, into the form that admits() takes. The fields ipv4 and ipv6 are sorted lists of the
+-- addresses at which ranges begin and end. IPv4 bounds are numbers. IPv6 bounds arrive as hexadecimal digits, and become strings of 16
+-- bytes.
 function _M.build(decoded)
     local ipv6 = {}
     for i, digits in ipairs(decoded.ipv6) do
@@ -22,8 +23,9 @@ function _M.build(decoded)
     return { ipv4 = decoded.ipv4, ipv6 = ipv6 }
 end
 
---- The bounds alternate between the first address of a range and the first address after it. For example, {10, 20} means 10 to 19.
--- So an address is in a range if an odd number of bounds is less than or equal to it. A binary search finds that number.
+--- Report whether an address is in one of the ranges. The bounds alternate between the first address of a range and the first address after
+-- it. For example, {10, 20} means 10 to 19. So an address is in a range if an odd number of bounds is less than or equal to it. The binary
+-- search leaves that number in `low`.
 local function in_ranges(bounds, address)
     local low, high = 0, #bounds
     while low < high do

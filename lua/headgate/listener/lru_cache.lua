@@ -1,5 +1,5 @@
 --- An LRU cache that frees a value as soon as it is evicted. Lua's garbage collector cannot see memory that C libraries allocate,
--- so it frees such values too late: 5,000 handshakes left 18 MiB of unused parsed certificates behind.
+-- so it frees such values too late: without this cache, 5,000 handshakes leave 18 MiB of unused parsed certificates behind.
 local _M = {}
 local mt = { __index = _M }
 
@@ -39,7 +39,7 @@ function _M:get(key)
     return node.value
 end
 
---- Can a value be stored for a key without evicting another key?
+--- Report whether a value can be stored for a key without evicting another key.
 function _M:has_room_for(key)
     return self.count < self.size or self.nodes[key] ~= nil
 end
@@ -55,7 +55,7 @@ function _M:delete(key)
     end
 end
 
---- Get a node for a new key. A full cache evicts an entry for it.
+--- Return an unlinked node for a new key. If the cache is full, evict the least recently used entry, and reuse its node.
 local function node_for(self, key)
     local node
     if self.count < self.size then

@@ -3,7 +3,7 @@
 local _M = {}
 
 local CHUNK_BYTES = 64 * 1024
--- After this many chunks, the worker briefly serves other requests.
+-- After this many chunks, read_file sleeps for a millisecond, so that the worker can serve other requests.
 local CHUNKS_PER_YIELD = 32
 
 -- Read a body from nginx's temporary file. A file that is too large is not read at all. The results are the same as for each().
@@ -43,15 +43,15 @@ end
 -- @treturn[1] true
 -- @return[2] nil, and the HTTP status with which to reject the request, such as 413 for a body over max_bytes
 function _M.each(r, max_bytes, on_chunk)
-    local ngx = r.phase.ngx -- the nginx API, which specs can replace
+    local ngx = r.phase.ngx -- the nginx API; unit tests put a fake here
     local length = r.body_length() -- the length is -1 if unknown
     if length > max_bytes then
         return nil, 413
     end
     if length ~= 0 then
-        local has_disk_space = r:reserve_body(length)
+        local has_disk_space = r:reserve_body(length) -- nginx may write the body to a temporary file
         if not has_disk_space then
-            return nil, 507
+            return nil, 507 -- Insufficient Storage
         end
     end
     -- lua-nginx-module 0.10.26 raises an error for HTTP/2 requests without Content-Length. That is harmless if there is no body.

@@ -1,5 +1,6 @@
 --- Inverts the routing rules of a host: given a path that a backend receives, it finds the request paths that lead there.
--- exceptions.lua needs this to notice when a rewrite lets a path that is exempt from access checks reach a protected backend path.
+-- exceptions.lua needs this for paths that a policy exempts from its access checks. A rewrite could otherwise lead such a path to a backend
+-- path that is protected when it is requested through another rule.
 --
 -- Each rule is reduced to a mapping of one literal prefix to another. For example, the path "/api(/|$)(.*)" with
 -- "rewrite-target: /v1/$2" becomes { request_prefix = "/api", backend_prefix = "/v1/" }. Inverting that mapping for the backend path
@@ -13,9 +14,10 @@ local _M = {}
 
 local NONE = {}
 
---- The text that all matches of a regular expression begin with. A single "." counts as a dot,
--- because authors rarely escape it in paths such as /robots.txt.
+--- Return the text that all matches of a regular expression begin with. An unescaped "." is taken as a literal dot, because authors rarely
+-- escape it in paths such as /robots.txt.
 local function literal_prefix(pattern)
+    -- First find out whether the pattern has a "|" at its top level, as "/a|/b" has, but "/(a|b)" has not.
     local top_level = pattern:gsub("\\.", "") -- remove escaped characters
     top_level = top_level:gsub("%[.-%]", "") -- remove character classes
     top_level = top_level:gsub("%b()", "") -- remove groups
@@ -23,7 +25,7 @@ local function literal_prefix(pattern)
     if top_level:find("|", 1, true) then
         return ""
     end
-    local plain = pattern:gsub("^%(%?%-?i%)", "") -- remove a leading "(?i)" or "(?-i)"
+    local plain = pattern:gsub("^%(%?%-?i%)", "") -- start again from the whole pattern, and remove a leading "(?i)" or "(?-i)"
     plain = plain:gsub("^%^", "") -- remove a leading "^"
     plain = plain:gsub("\\([./_-])", "%1") -- unescape punctuation
     -- Take everything up to the first special character. For "/apis?/", prefix is "/apis" and following is "?".
@@ -45,8 +47,8 @@ local function rewritten_prefix(route)
     elseif not route.rewrite then
         return nil
     end
-    -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" consists of a text and the number 2.
-    -- Collect the text up to the first capture group or the query, and merge repeated slashes in it.
+    -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" is a list of the text "/v1/" and the number 2. Collect
+    -- the text up to the first capture group or the query, and merge repeated slashes in it.
     local literal = "/"
     for _, part in ipairs(route.rewrite) do
         if type(part) == "number" then -- a number stands for a capture group
@@ -70,7 +72,7 @@ end
 -- For such a route, return the "namespace/service" that it was meant to reach.
 local function upstreams_of(route)
     if route.unavailable ~= true then
-        return route.backends or { route.backend }
+        return route.backends or { route.backend } -- a route has either several upstreams or a single one
     elseif route.source then
         local namespace, service = route.source[2], route.source[4] -- source is { kind, namespace, name, service, port }
         return { namespace .. "/" .. service }
@@ -83,7 +85,8 @@ local function upstreams_of(route)
     return { namespace .. "/" .. service }
 end
 
--- Return the set of the route's policies that have an `except` list. A filter's conf.list has one entry for each policy that uses it.
+-- Return the set of the route's policies that have an `except` list. route.steps has the settings (conf) of each filter of the route, and
+-- conf.list has one entry for each policy that uses this filter.
 local function policies_with_exceptions(route)
     local policies = {}
     for _, conf in pairs(route.steps or NONE) do
@@ -107,7 +110,8 @@ local function each_rule(host, visit)
         return
     end
     -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
-    -- The router keeps some paths in an optional second table of that format, `outrankable`. The difference only affects their precedence.
+    -- The router keeps some paths in an optional second table of the same format, host.paths.outrankable. That table only exists for the
+    -- precedence of paths, which does not matter here.
     for _, paths in ipairs({ host.paths, host.paths.outrankable }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do
@@ -166,8 +170,8 @@ local function invert(mapping, backend_path)
     return (path:gsub("//+", "/"))
 end
 
---- List the request paths that lead to a backend path through a protected rule. A rule is protected if it has the given policy.
--- An unavailable route counts as protected too (fail closed), because no request is supposed to get through it.
+--- List the request paths that lead to a backend path through a protected rule. A rule is protected if it has the given policy. An
+-- unavailable route counts as protected too (fail closed), because no request is supposed to get through it.
 -- @tparam table hosts the hosts whose rules can match the request
 -- @tparam string policy the name of a policy that has an `except` list
 -- @tparam string upstream the ID of the request's upstream; only rules for the same Service count

@@ -1,5 +1,5 @@
---- Copies bytes between C memory and a shared dict without creating Lua strings. With 5,000 busy routes, such strings for the
--- metrics kept the garbage collector running all the time. The C functions that are used here are declared by resty.core.shdict.
+--- Copies bytes between C memory and a shared dict without creating Lua strings. The metrics need that: with 5,000 busy routes, creating
+-- such strings keeps the garbage collector running all the time. resty.core.shdict declares the C functions that are used here.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -16,7 +16,7 @@ local buffer = ffi.new("unsigned char *[1]") -- before a read, where the value s
 local length = ffi.new("size_t[1]") -- before a read, the available space; afterwards, the size of the value
 local number = ffi.new("double[1]") -- receives a numeric value, which this module ignores
 local message = ffi.new("char *[1]") -- receives the error message
-local unused = ffi.new("int[1]") -- receives the flags that this module ignores
+local unused = ffi.new("int[1]") -- receives the output flags that this module ignores, such as is_stale
 local BYTES = ffi.typeof("unsigned char *")
 
 --- Return the shared memory zone of a dict, or nil if it is not a real nginx dict, such as a fake in a test.
@@ -31,7 +31,8 @@ end
 local function read(zone, key, destination, size)
     buffer[0] = ffi.cast(BYTES, destination)
     length[0] = size
-    -- The last four arguments are the user flags, get_stale, is_stale and the error message. The result 0 means success.
+    -- The last four arguments are the user flags (out), get_stale (0 for no), is_stale (out) and the error message (out). The result 0
+    -- means success.
     local result = C.ngx_http_lua_ffi_shdict_get(zone, key, #key, value_type, buffer, length, number, unused, 0, unused, message)
     if result ~= 0 or value_type[0] ~= STRING then
         return nil
@@ -76,7 +77,8 @@ function _M.append(dict, key, out)
     return value_size ~= nil
 end
 
---- Create the equivalent of dict:safe_set or dict:safe_add that takes its value from C memory.
+--- Create the equivalent of dict:safe_set or dict:safe_add that takes its value from C memory. `operation` selects it in the C function.
+-- `method` is the name of the same operation in Lua, which is used if the dict is a fake.
 -- @treturn function function(dict, key, source, size) returns true, or nil and an error message
 local function new_store_function(method, operation)
     return function(dict, key, source, size)

@@ -1,7 +1,6 @@
---- Reports failed requests to the daemon, which logs them and shows them in Events and commands
--- (sync/telemetry/traffic). Once a second, a worker sends one line of JSON for each combination of
--- route and reason. The requests of one line are called a group. The line has their count and endpoints,
--- and describes the first few requests, the samples.
+--- Reports failed requests to the daemon, which logs them and shows them in Events and commands (sync/telemetry/traffic).
+-- The requests with the same route and the same reason of failure form a group. Once a second, a worker sends one line of JSON for each
+-- group. The line has the number of requests, the endpoints that failed, and details of the first few requests (the samples).
 
 -- Each reason has the class "fault", "refusal" or "routine". For example, "ip-denied" is a refusal, and "no-route" is routine.
 local CLASS_BY_REASON = require("headgate.telemetry.reason_list").requests
@@ -9,8 +8,8 @@ local outbox = require "headgate.telemetry.outbox"
 
 local _M = {}
 
--- These limits apply to one worker and one second. Each class of reasons has its own, so that the
--- 404s of a scanner cannot hide an outage. The metrics count every failure regardless.
+-- These limits apply to one worker and one second. Each class of reasons is counted separately, so that the 404s of a scanner cannot hide
+-- an outage. The limits do not affect the metrics, which count every failure.
 local MAX_GROUPS = 200
 local MAX_SAMPLES = 20
 local MAX_SAMPLES_PER_GROUP = 5
@@ -27,7 +26,7 @@ local MAX_TEXT_BYTES = 200
 -- @treturn table add(status, reason) and flush()
 function _M.new(deps)
     local get = deps.get
-    -- The key is "<reason> <route>", or only the reason for an overflow group.
+    -- The groups since the last flush, by "<reason> <route>". The key of an overflow group (see find_group) is only the reason.
     local groups = {}
     -- For each class, the numbers of groups and samples since the last flush.
     local used_by_class = {}
@@ -51,7 +50,8 @@ function _M.new(deps)
         }
     end
 
-    --- Return the group for the current route and a reason. After MAX_GROUPS, further routes share one overflow group for each reason.
+    --- Return the group for the current route and a reason, and create it if needed. `used` is the entry of used_by_class for the reason's
+    -- class. Once that class has MAX_GROUPS groups, all further routes share one overflow group for each reason.
     local function find_group(reason, used)
         local route = deps.label() or ""
         local key = reason .. " " .. route
@@ -86,7 +86,7 @@ function _M.new(deps)
             group.samples = group.samples or {}
             table.insert(group.samples, sample(status))
         end
-        if deps.exiting() then
+        if deps.exiting() then -- no timer will call flush() in a worker that is shutting down
             self.flush()
         end
     end

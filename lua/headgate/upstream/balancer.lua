@@ -59,34 +59,36 @@ local STATUS_BY_SUFFIX = {}
 for status, suffix in pairs(SUFFIX_BY_STATUS) do
     STATUS_BY_SUFFIX[suffix] = status
 end
--- Three kinds of failed tries are free, which means that they do not count against the tries of the route's policy.
--- Each kind has its own limit per request.
+-- Three kinds of failed tries are free, which means that they do not count against the tries of the route's policy. Each kind has its own
+-- limit per request.
 --
 -- 1. An unsent try failed before it sent any byte, usually because the connection was refused. In a rollout, half of the peers may
---    refuse connections before their removal is pushed. Without a limit, 2000 such peers would block the worker for seconds.
+--    refuse connections before their removal is pushed. Without a limit, trying 2000 such peers would block the worker for seconds.
 local MAX_FREE_UNSENT_TRIES = 8
 -- 2. A dropped try used a keepalive connection that the peer had already closed. A limit is needed, because the request itself may be
 --    what makes the peer hang up.
 local MAX_DROPPED_TRIES = 32
--- 3. An early timeout ended at a deliberately short connect timeout. If a peer is a NodePort that has passed the connection to a dead
---    pod, waiting is useless, but a new connection may reach another pod. If a third of the pods are dead, only 1 of 6500 requests
---    reaches this limit.
+-- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). A peer may be a NodePort that
+--    has passed the connection to a dead pod. Waiting longer is then useless, but a new connection may reach another pod. If a third
+--    of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
 local MAX_EARLY_TIMEOUTS = 8
--- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is its default.
+-- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is the value before the first drop.
 local NO_DROPPED_TRIES = { tries = 0, unsent = 0 }
 -- The kinds of failure that ngx.balancer.get_last_failure() reports: an error or timeout, or a response whose status calls for a retry.
 local TRY_FAILED, RETRYABLE_RESPONSE = "failed", "next"
-local MAX_ACQUIRE_ROUNDS = 5
+local MAX_ACQUIRE_ROUNDS = 5 -- how often acquire_peer() searches for a peer that is below its concurrency limit
 -- A metatable for a set of tried addresses. It makes every address that is not listed count as tried.
 local ALL_TRIED = { __index = function() return true end }
 -- proxy_connect_timeout of nginx.conf, in seconds.
 local DEFAULT_CONNECT_SECONDS = 5
 -- The minimum idle timeout of an upgraded connection, such as a WebSocket.
 local MIN_TUNNEL_IDLE_SECONDS = 3600
---- The prefix for the policy of a request that may become an upgraded connection.
+--- A policy with this prefix belongs to a request that may become an upgraded connection. Its read and send timeouts are raised to at least
+-- MIN_TUNNEL_IDLE_SECONDS.
 _M.TUNNEL_POLICY_PREFIX = "~"
 
--- `subset` and `ketama` are for consistent hashing: the number of peers that share a key, and whether to hash like ingress-nginx.
+-- Return the options for an algorithm's new(). Two of them are for consistent hashing: `subset` is the number of peers that share a key,
+-- and `ketama` is true to map keys to the same endpoints as ingress-nginx.
 local function algorithm_options(deps, config)
     return {
         random = deps.random, now = deps.now, load = deps.peers.load, subset = config.subset,
@@ -113,6 +115,7 @@ function _M.pool(upstream, profile_pool)
     if byte(profile_pool) ~= UNDERSCORE then
         return profile_pool
     end
+    -- Cache the names by suffix. For example, the upstream's pool "08_http" and the suffix "_grpc" give "08_grpc".
     local pools = upstream.pools
     if not pools then
         pools = {}
@@ -140,8 +143,8 @@ local function new_picker(algorithm, peers, previous, opts)
     return #peers > 0 and algorithm.new(peers, previous, opts) or nil
 end
 
--- A typical upstream has four fields, and a fifth would double the size of its Lua table. So the default algorithm is in the metatable,
--- and builder() sets optional fields only if they are needed.
+-- A typical upstream has four fields, and a fifth would double the size of its Lua table. So the default algorithm is not stored in each
+-- upstream, but inherited from a metatable. For the same reason, builder() sets optional fields only if they are needed.
 local DEFAULT_KIND = "round_robin"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
@@ -162,8 +165,8 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 --   ready            the picker for the normal peers, or nil if there are none
 --   draining         the picker for the peers that get new requests only if no ready peer can, or nil if there are none
 --   affinity         nil without session affinity
---   outside          true if some peers may not be pods; otherwise nil
---   reconnect        the short connect timeout in seconds, or nil; see model.Upstream
+--   outside          true if some peers may be outside the cluster, as with an ExternalName Service; otherwise nil
+--   reconnect        the short connect timeout for NodePort peers in seconds (see MAX_EARLY_TIMEOUTS), or nil
 --   clusters         nil if the upstream is in only one cluster
 function _M.builder(deps)
     local upstreams_seen = 0
@@ -260,7 +263,8 @@ local function pick_with_affinity(upstream, ctx)
     return _M.pick(upstream, ctx)
 end
 
---- Pick a peer and count the request against it. If the peer is at its concurrency limit, enter() blocks it, and another is picked.
+--- Pick a peer, and count the request as in flight to it. If the peer is at its concurrency limit, enter() fails and blocks the peer, so
+-- that the next round picks another.
 local function try_acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     for _ = 1, upstream.count do
@@ -271,8 +275,9 @@ local function try_acquire_peer(upstream, ctx)
     end
 end
 
---- Like try_acquire_peer, but repeat the search if the peers have a concurrency limit. The request was admitted, so some peer has room.
--- However, two workers that count a request against the same peer at the same moment may both find it full, and both back off.
+--- Like try_acquire_peer, but repeat a failed search if the peers have a concurrency limit. The request was admitted only because some peer
+-- has room. But if two workers count a request against that peer at the same moment, both may find it full and give it up. A second search
+-- then succeeds.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:sync_health() -- learns which failing peers the other workers have ejected
@@ -352,7 +357,7 @@ function _M.parse_tried_addresses(upstream_addr)
     return tried, last, n
 end
 
---- The seconds that all tries together took, by $upstream_response_time ("0.001, 0.002 : -").
+--- Return the seconds that all tries together took. `times` is $upstream_response_time, such as "0.001, 0.002 : -".
 function _M.sum_response_times(times)
     local sum = 0
     for seconds in gmatch(times or "", "[%d.]+") do
@@ -410,10 +415,10 @@ end
 --   get               reads an nginx variable
 --   handover          knows which upstream the router has chosen; see route/handover.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
---   spare             spare.given is true if this build of nginx grants a spare try by itself after each dropped try
+--   spare             spare.given is true if this build of nginx grants an extra ("spare") try by itself after each dropped try
 --   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
 --   policy_tries      optional; applies a route's backend policy (back-off, sessions, TLS) to each try; see policy/tries.lua
---   claim             optional; returns the upstream of a request that goes through the cache; see cached.lua
+--   claim             optional; function() returns the upstream's ID for a request that goes through the cache; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
 function _M.new(deps)
@@ -440,8 +445,9 @@ function _M.new(deps)
         return policy
     end
 
-    -- Make nginx send the next try to a peer. If the upstream tracks its requests in flight, acquire_peer() has counted this request.
-    -- That count is undone here after an error. Otherwise the mark names the peer, so that the count is decremented when the try ends.
+    -- Make nginx send the next try to a peer. If the upstream counts its requests in flight (counts_per_peer), acquire_peer() has already
+    -- counted this request. If the peer cannot be set, that count is undone here. Otherwise the peer is written into the mark, so that the
+    -- count is decremented when the try ends.
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
@@ -466,6 +472,7 @@ function _M.new(deps)
     local function first_try(upstream)
         local runtime = upstream.runtime
         local policy = policy_of(runtime)
+        -- A chunked body has been read by now, so its length is known, and can be checked against the route's exact limit.
         local length = policy.max_body and tonumber(get("content_length"))
         if length and length > policy.max_body then
             ngx.log(ngx.ERR, "client sent too large chunked body: ", length, " bytes")
@@ -485,11 +492,12 @@ function _M.new(deps)
         if short_timeout or policy.connect then
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Decide whether a second try may follow. It is better to say no now than to give up later. If no try is left, nginx passes
-        -- the peer's error response to the client. Once nginx has asked for a retry, it has discarded all but the response's status.
-        local budget_allows_retry = runtime:began()
+        -- Decide whether a second try may follow. Not granting a retry now is better than giving up on it later. Without a grant, nginx
+        -- passes the peer's error response to the client. With a grant, nginx discards everything but that response's status before it asks
+        -- for the retry.
+        local budget_allows_retry = runtime:began() -- counts the request for the retry budget
         local may_try_other_peer = policy.tries > 1 and upstream.count > 1
-        -- Without a spare try, nginx would not repeat a dropped try by itself.
+        -- A dropped try must be repeated even if no other peer may be tried. Unless nginx grants a spare try for that, we must grant one.
         local wants_second_try = may_try_other_peer or not spare.given
         -- A shortened connect timeout always needs a second try.
         if (budget_allows_retry and wants_second_try) or short_timeout then
@@ -506,6 +514,7 @@ function _M.new(deps)
         if not is_connection_error or earlier_drops >= MAX_DROPPED_TRIES then
             return false
         end
+        -- These nginx variables list one value for each try, such as "512, 0". The pattern takes the last value.
         local last_bytes_received = (get("upstream_bytes_received") or ""):match("(%d+)%D*$")
         if last_bytes_received ~= "0" then
             return false
@@ -553,7 +562,7 @@ function _M.new(deps)
     -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
     --   failure       TRY_FAILED or RETRYABLE_RESPONSE
     --   last_dropped  the result of was_dropped()
-    --   must_give_up  true if the backend policy forbids another try
+    --   must_give_up  true if the route's backend policy (see policy_tries above) forbids another try
     local function retry(upstream, failure, status, last_dropped, must_give_up)
         local runtime = upstream.runtime
         local tried, last_address, total_tries = _M.parse_tried_addresses(get("upstream_addr"))
@@ -572,8 +581,8 @@ function _M.new(deps)
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.sum_response_times(get("upstream_response_time")) >= policy.total
         local unsent_tries, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
-        -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
-        -- pod is known to be gone.
+        -- Some requests must not be repeated after a read timeout, because the pod has the request and may still be working on it. The
+        -- exception is a pod that has since left the upstream.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
         local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
         if must_not_repeat and not runtime:has_left(last_address) then
@@ -588,7 +597,7 @@ function _M.new(deps)
             -- A dropped connection is no reason to move a session to another peer or cluster. So the last peer may be picked again.
             if upstream.affinity then
                 local all_tries_dropped = total_tries <= earlier_dropped.tries + 1
-                if all_tries_dropped then
+                if all_tries_dropped then -- no peer has really failed
                     tried = {}
                 end
                 tried[last_address] = nil
@@ -614,23 +623,27 @@ function _M.new(deps)
         local failed_peers = total_tries - early_timeouts - earlier_dropped.tries
         local charged_tries = failed_peers - free_unsent_tries
 
-        -- Step 4: check the policy. Normally, nginx only gets here if the policy allowed this retry when it was granted. But a retry
-        -- may also have been granted as a precaution against an early timeout or a dropped try, and other failures must not use it.
-        -- The exception is a failure with a response: nginx has discarded that response, so the client needs the retry to get one.
+        -- Step 4: check the policy. Normally, nginx only gets here if the policy allowed this retry when it was granted. But a retry may
+        -- also have been granted only as a precaution, in case the try ended in an early timeout or was dropped. If the try has failed for
+        -- another reason, it may use that retry only if the policy allows it. The exception is a failure with a response: nginx has
+        -- discarded that response, so the client needs the retry to get any response at all.
         local peer_removed = upstream.reconnect and runtime:has_left(last_address)
         local granted_as_precaution = short_timeout or not spare.given
         if granted_as_precaution and not last_was_early_timeout and not got_response then
             local no_peer_left = failed_peers >= upstream.count and not peer_removed
-            -- Apply the rule of a normal grant. That is decided before a try, and so cannot know that the try will be free.
+            -- Decide as if the retry had been granted in the normal way. A normal grant is made before the try, when it is not known yet
+            -- that the try will be free. So count the last try even if it was unsent.
             local tries_including_last = last_unsent and charged_tries + 1 or charged_tries
             if no_peer_left or tries_including_last >= policy.tries then
                 return give_up(mark, status)
             end
         end
 
-        -- Step 5: charge the retry budget. An early timeout or a refused connection is exempt, because it put no load on a peer.
-        -- A try to a removed peer is exempt too. All requests that wait for an unreachable pod are aborted at once, which would exhaust
-        -- the budget. And the pod gets no further requests, so it cannot cause more retries.
+        -- Step 5: charge the retry budget. A retry after an early timeout or a refused connection is exempt, because the failed try put no
+        -- load on a peer.
+        -- A retry after a try to a removed peer is exempt too. When a pod becomes unreachable, all requests that wait for it are aborted at
+        -- once, and their retries would exhaust the budget. The exemption is safe, because a removed pod gets no further requests, and so
+        -- cannot cause further retries.
         local last_was_free_refusal = last_unsent and status == BAD_GATEWAY and free_unsent_tries < MAX_FREE_UNSENT_TRIES
         local exempt_from_budget = last_was_early_timeout or last_was_free_refusal or peer_removed
         if out_of_time or not runtime:retry(exempt_from_budget) then
@@ -680,6 +693,7 @@ function _M.new(deps)
         return use_peer(runtime, peer, mark)
     end
 
+    -- This is the handler that nginx calls before each try.
     return function()
         -- If no peer is set, nginx uses the pool's fallback server, which responds with 503.
         local id = routed_upstream()
@@ -695,8 +709,8 @@ function _M.new(deps)
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)
         local must_give_up
-        -- `used` stays false until this worker has seen a request with a backend policy. balance() may replace the upstream with a
-        -- view of it that applies the policy.
+        -- A backend policy has a route's back-off, session and TLS settings. policy_tries.used stays false until this worker has seen a
+        -- request with such a policy. balance() may replace the upstream with a view of it that applies the policy.
         if policy_tries.used then
             upstream, must_give_up = policy_tries.balance(upstream, failure, dropped)
         end

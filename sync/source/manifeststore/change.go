@@ -65,8 +65,8 @@ func (o *Overlay) Delete(r Request) (*Draft, error) {
 	return o.newDraft(r, record{Version: Version{Deleted: true}})
 }
 
-// Rollback returns a Draft for a new version with the content of version to. 0 selects the latest earlier version that is neither a
-// deletion nor damaged.
+// Rollback returns a Draft for a new version that restores the content of the version with the number `to`. If `to` is 0, it restores the
+// latest earlier version that is neither a deletion nor damaged.
 func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	history, err := o.History(r.Name)
 	if err != nil {
@@ -99,7 +99,7 @@ func latestUsableEarlierVersion(history []Version) int {
 // which it is stored on disk. The caller sets only its content, and newDraft fills in the rest.
 func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	all := *o.state.Load()
-	current := all[r.Name]
+	current := all[r.Name] // for a new manifest, the zero value, whose version number is 0
 	if err := r.checkPreconditions(current); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		return &Draft{Version: current.Version}, nil
 	}
 	next.Name = r.Name
-	next.Version.Version = current.Version.Version + 1
+	next.Version.Version = current.Version.Version + 1 // Version is the metadata, and Version.Version is the version number
 	next.Time = time.Now().UTC()
 	next.By = r.By
 	// Existing objects keep their creation times, because the older object wins a conflict.
@@ -163,7 +163,7 @@ func checkContent(parsed, current parsedManifest, base *snapshot.Snapshot) error
 	if parsed.Deleted {
 		return nil
 	}
-	if parsed.plugin == nil {
+	if parsed.plugin == nil { // a YAML manifest, or a plugin that could not be parsed
 		return checkParsed(parsed.objects, parsed.faults)
 	}
 	isNewPlugin := current.plugin == nil
@@ -220,7 +220,8 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 func checkParsed(objects []manifests.Object, faults []snapshot.Fault) error {
 	var mistakes []string
 	for _, f := range faults {
-		if !f.Warning || len(objects) == 0 { // If there are no objects, the warnings may explain why.
+		// Warnings normally do not reject a manifest. But if no object was parsed, list them too, because they may explain why.
+		if !f.Warning || len(objects) == 0 {
 			mistakes = append(mistakes, strings.TrimSpace(f.Origin+" "+f.Kind+" "+f.Key.String())+": "+f.Message)
 		}
 	}
@@ -269,7 +270,8 @@ func (o *Overlay) Commit(d *Draft) error {
 	return nil
 }
 
-// forgetOldestDeleted removes all but the most recently deleted manifests from the disk and from all. They can no longer be rolled back.
+// forgetOldestDeleted limits the number of deleted manifests that can be rolled back to keptDeleted. It removes the older ones from the
+// disk and from the given map.
 func (o *Overlay) forgetOldestDeleted(all manifestsByName) {
 	var deleted []parsedManifest
 	for _, m := range all {
@@ -289,7 +291,7 @@ func (o *Overlay) forgetOldestDeleted(all manifestsByName) {
 	}
 }
 
-// Purge removes all but the current version from the disk.
+// Purge removes the old versions of the manifest v.Name from the disk, and keeps only its current version.
 func (o *Overlay) Purge(v Version) error { return o.disk.prune(v.Name, 1) }
 
 // WhatIf returns the snapshot that would be served if the manifests in text were applied. An object that replaces an existing one
@@ -299,12 +301,12 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	served := o.Store.Over(base)
+	served := o.Store.Over(base) // the base plus all stored manifests
 	m := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}.parse()
 	for _, object := range objectsExistingIn(served, m.objects) {
 		kind, _ := snapshot.KindNamed(object.Kind)
 		existing := kind.Find(served, object.Metadata().Key)
 		*object.Metadata() = *existing.Metadata()
 	}
-	return patch(served, m.objects, m.faults), nil
+	return patch(served, m.objects, m.faults), nil // a copy of served, with these objects added or replaced
 }

@@ -19,8 +19,8 @@ import (
 // Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().addedTo(base) }
 
-// addedTo adds the applied objects and plugins to base. On a name conflict the applied object wins, with a warning. It is the older of
-// the two, because otherwise the apply would have been rejected.
+// addedTo adds the applied objects and plugins to base. If base has an object of the same name, the applied object wins, and a warning is
+// added. The applied object must be the older of the two, because `headgate apply` rejects an object that already exists in base.
 func (st manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
 	var plugins []*snapshot.Plugin
@@ -122,7 +122,8 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 
 // MarkApplied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
 func (o *Overlay) MarkApplied(problems []problem.Problem) {
-	// The problem SettingsWait means that an object waits for a reload. The origin of an applied object is a prefix and "MANIFEST:LINE".
+	// Find the manifests that wait for an nginx reload, which the problem SettingsWait indicates. The origin of an applied object names its
+	// manifest and line, as in "applied/shop:12".
 	waiting := map[string]bool{}
 	for _, p := range problems {
 		if origin, applied := strings.CutPrefix(p.Object.Origin, snapshot.AppliedOrigin); applied && p.Reason == problem.SettingsWait {

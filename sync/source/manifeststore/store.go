@@ -2,8 +2,8 @@
 // objects to the objects from the cluster or the manifest folders. A change is validated as a whole, then written, and only then
 // served.
 //
-// headgate holds back a sudden mass deletion of objects, because it may be an accident. That protection does not see the stored
-// manifests, so a deliberate `headgate delete` always takes effect at once.
+// The loss guard, which holds back a sudden mass deletion of objects, does not apply to the stored manifests. So `headgate delete` always
+// takes effect at once.
 package manifeststore
 
 import (
@@ -50,12 +50,12 @@ type Version struct {
 	Name        string    `json:"name"`
 	Version     int       `json:"version"`
 	Time        time.Time `json:"time"`
-	By          string    `json:"by"`
+	By          string    `json:"by"` // the user who made the change
 	ObjectCount int       `json:"objects"`
 	Deleted     bool      `json:"deleted,omitempty"`
 	// Plugin is set if the text is that of a Lua plugin.
 	Plugin bool `json:"plugin,omitempty"`
-	// RollbackTo is the version that this one repeats.
+	// RollbackTo is set if a rollback has created this version. It is the number of the version whose content was restored.
 	RollbackTo int `json:"rollbackTo,omitempty"`
 	// Damaged is set if the stored file cannot be read.
 	Damaged bool `json:"damaged,omitempty"`
@@ -71,7 +71,7 @@ type Manifest struct {
 	YAML string `json:"yaml"`
 }
 
-// parsedManifest is the parsed current version of a manifest. It is immutable once it is part of a state.
+// parsedManifest is the parsed current version of a manifest. It must not be modified after it has been added to Store.state.
 type parsedManifest struct {
 	Version // the metadata; Version.Version is the version number, which starts at 1
 	objects []manifests.Object
@@ -91,8 +91,8 @@ type Store struct {
 	state atomic.Pointer[manifestsByName]
 }
 
-// Open reads the manifests below stateDir and writes nothing. A damaged one becomes a Fault. Any other error is returned,
-// because serving without the manifests would remove their routes.
+// Open reads the manifests below stateDir and writes nothing. A damaged manifest does not make Open fail, but is reported as a
+// snapshot.Fault. Any other error is returned, because serving without the manifests would remove their routes.
 func Open(stateDir string) (*Store, error) {
 	s := &Store{disk: newDiskStore(stateDir)}
 	names, err := s.disk.names()
@@ -118,8 +118,7 @@ func Open(stateDir string) (*Store, error) {
 	return s, nil
 }
 
-// parse parses a record, which is one version as it is stored on disk: its metadata, its Text, and in Created the creation times of
-// the objects that earlier versions already had. Any other object counts as created at the time of this version.
+// parse parses a record, which is one version of a manifest as it is stored on disk: the Version metadata and the Text.
 func (r record) parse() parsedManifest {
 	m := r.parseText()
 	m.digest = sha256.Sum256([]byte(r.Text))
@@ -129,7 +128,8 @@ func (r record) parse() parsedManifest {
 func (r record) parseText() parsedManifest {
 	origin := snapshot.AppliedOrigin + r.Name // such as "applied/shop"; it stands in for a file name in messages
 
-	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
+	// A damaged version serves nothing. Falling back to an older version would be unsafe, because it may lack access control.
+	if r.Damaged {
 		message := fmt.Sprintf("the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
 			r.Version.Version, r.Name)
 		return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
@@ -142,6 +142,7 @@ func (r record) parseText() parsedManifest {
 		return parsedManifest{Version: r.Version, plugin: p}
 	}
 	set := manifests.Parse(origin, []byte(r.Text))
+	// r.Created has the creation times of the objects that earlier versions already had. The other objects are new in this version.
 	for _, o := range set.Objects {
 		created, existedBefore := r.Created[o.ID()]
 		if !existedBefore {

@@ -19,10 +19,10 @@ import (
 //	-    gzip off;
 //	+    gzip on;
 func diff(base, text string) string {
-	from, to := fold(base), fold(text)
+	from, to := fold(base), fold(text) // the lines of each file, with repeated upstream blocks shortened
 	blocks := enclosingBlocks(from)
 	var out strings.Builder
-	next := 0                         // the position in from that apply will have reached
+	next := 0                         // the index in from of the first line that applyDiff has not consumed when it reaches the next hunk
 	const ignoreFrequentLines = false // difflib's "autojunk" heuristic
 	matcher := difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), ignoreFrequentLines, nil)
 	// Each operation turns the lines from[op.I1:op.I2] into the lines to[op.J1:op.J2].
@@ -34,7 +34,8 @@ func diff(base, text string) string {
 		if before := op.I1 - 1; before >= 0 {
 			anchors := append(slices.Clone(blocks[before]), before) // line indexes, from the outermost block to the line before the change
 			for _, anchor := range anchors {
-				// applyDiff skips to the next line with the anchor's text. So to reach the second "server {", the anchor must appear twice.
+				// For each anchor line, applyDiff skips to the next line of base with that text. So write the anchor once for every line with the same
+				// text on the way. To reach the second "server {", for example, the anchor must appear twice.
 				for ; next <= anchor; next++ {
 					if from[next] == from[anchor] {
 						out.WriteString(" " + from[anchor])

@@ -8,8 +8,10 @@
 //	"-"   remove this line
 //	"+"   add this line
 //
-// An upstream block with the same body as the previous one is folded into one line. The "generation" in the file is a hash of the
-// whole text, so it is compared only in the base case.
+// In a diff, an upstream block with the same body as the previous one is folded into one line.
+//
+// Each nginx.conf contains a "generation", which is a hash of its whole text. It would differ in every case, so it is compared only in the
+// base case.
 package goldenconf
 
 import (

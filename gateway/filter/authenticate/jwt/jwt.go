@@ -50,12 +50,13 @@ type Conf struct {
 	Source provider.Source `json:"-"`
 }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec, and returns the settings without the keys, which Resolve adds. b is the policy block that is being read, and
+// b.Refuse reports an invalid field of it.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	optionalClaims := slices.Sorted(slices.Values(spec.Optional))
 	c := &Conf{Issuer: spec.Issuer, Audiences: spec.Audiences, Optional: slices.Compact(optionalClaims), TrustEmail: spec.TrustEmail}
 	c.Source = provider.Read(b, provider.Spec{Issuer: spec.Issuer, KeysURL: spec.KeysURL, Secret: spec.Secret, CA: spec.CA})
-	// The field may be left out only if aud is an optional claim. An explicitly empty list is always a mistake.
+	// The field audiences may be left out only if aud is an optional claim. An explicitly empty list is always a mistake.
 	validlyOmitted := spec.Audiences == nil && slices.Contains(spec.Optional, "aud")
 	if len(spec.Audiences) == 0 && !validlyOmitted {
 		b.Refuse(".audiences", "the list is missing or empty, and tokens for other services must not pass; write the claim aud of the tokens")
@@ -88,12 +89,12 @@ func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
 	return &c, err
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value. Secret adds a value that is
-// never shown; with HashPrefix in front, it is still compared, so that a change of the keys is reported.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value. AddSecret adds a value that is never
+// shown. With HashPrefix in front, that value is still compared, so that a diff reports a change of the keys.
 func (c Conf) Describe() filter.Settings {
 	from := c.Header
 	if c.Cookie != "" {
-		from += cookiePrefix + c.Cookie
+		from += cookiePrefix + c.Cookie // from was "", because only one of Header and Cookie is set
 	}
 	return filter.Settings{}.
 		Add("issuer", c.Issuer, "").

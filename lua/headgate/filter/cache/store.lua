@@ -11,7 +11,8 @@ local concat, find, floor, match = table.concat, string.find, math.floor, string
 local _M = {}
 
 local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
--- These errors invalidate an expired entry. Other errors say nothing about the resource, so the entry is kept.
+-- If the backend responds with one of these errors, an expired entry for the URL must not be served stale. Other errors say nothing about
+-- the resource, so the entry is kept.
 local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
 -- When ten requests miss the same entry, nginx sends one to the backend. The other nine wait for it, and check only twice a second.
 -- If the response is uncacheable, they have waited for nothing. So later requests bypass the cache for this long ("hit-for-pass").
@@ -28,7 +29,8 @@ local STREAM_TYPES = {
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
--- Arguments for pdk.memory, a worker's table of expiring values. A bypass depends on no configuration version, and has no size to count.
+-- Arguments for pdk.memory, which is a worker's table of expiring values. Its set() takes a key, a configuration version, a value, a
+-- lifetime and a size. A bypass does not depend on the configuration, and its size is negligible.
 local NO_VERSION, NO_SIZE = 0, 0
 local NO_EXPIRY = 0 -- for the shared dict
 
@@ -46,8 +48,8 @@ end
 --   get(name): reads an nginx variable
 --   now(): returns monotonic seconds
 --   dict: a dict that all workers share
---   cache: access to nginx's cache. cache.space is its size, which is divided into ZONE_COUNT equal zones. cache.free() returns
---     the free disk space above the reserve, and the total free space
+--   cache: access to nginx's cache. cache.space is its size in bytes, which is divided into ZONE_COUNT equal zones.
+--     cache.free() returns two numbers: the free disk space above the reserve, and the total free space
 -- @treturn table functions that take `lookup`, the cache state of a request:
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
@@ -68,8 +70,8 @@ function _M.new(deps)
         bypassed_variants:set(lookup.variant, NO_VERSION, true, seconds, NO_SIZE)
     end
 
-    --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. The counter starts at the current
-    -- time, so no number is reused after the dict has evicted the counter.
+    --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. A missing counter starts at the current
+    -- time in milliseconds. So if the dict evicts a counter, the new counter does not repeat an earlier generation.
     function self.invalidate(url)
         dict:incr(url, 1, floor(ngx.now() * 1000))
     end
@@ -87,7 +89,8 @@ function _M.new(deps)
         return use_cache, generation
     end
 
-    -- Called while a response of unknown length is downloaded. If it gets too large, ban its URL, and return false to abort it.
+    -- Called while a response of unknown length is downloaded, with the number of bytes so far. Return true to let the download continue.
+    -- If the response is too large, or would use up the disk's reserve, ban its URL, and return false to abort the download.
     local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
             if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then
@@ -103,9 +106,10 @@ function _M.new(deps)
         return false
     end
 
-    --- Return all values of a response header, joined by commas. Neither of our two sources is complete: before nginx 1.23 the variable
-    -- has only the backend's first value, and a filter may have overwritten ngx.header. For example, if the backend has sent "private"
-    -- and a filter has replaced that with "max-age=60", the result is "private, max-age=60".
+    --- Return all values of a response header, joined by commas. `variable` is the nginx variable that has the backend's header. Neither
+    -- that variable nor ngx.header is complete on its own: before nginx 1.23, the variable has only the backend's first value, and a filter
+    -- may have overwritten ngx.header. So the result combines both. For example, if the backend has sent "private" and a filter has
+    -- replaced that with "max-age=60", the result is "private, max-age=60".
     local function full_header(name, variable)
         local from_backend, outgoing = get(variable), ngx.header[name]
         outgoing = type(outgoing) == "table" and concat(outgoing, ", ") or outgoing
@@ -180,6 +184,7 @@ function _M.new(deps)
         end
         local response = describe_response(status, revalidated)
         local length = tonumber(get("upstream_http_content_length"))
+        -- fresh_until is nil if the response must not be cached.
         local fresh_until, stale_while_revalidate, stale_if_error = freshness.of(lookup.conf, response, ngx.time())
         -- A response is storable if its headers allow that, it fits, and no error page replaces it.
         local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
@@ -196,7 +201,8 @@ function _M.new(deps)
             return
         end
         if not cache_status then
-            -- This request has bypassed the cache, so nginx cannot store its response. End the bypass for the next request.
+            -- This request has bypassed the cache, so nginx cannot store its response. But the response is cacheable, so end the bypass for
+            -- the next request, by giving it a lifetime of 0.
             bypass_for(lookup, 0)
             return
         end

@@ -11,8 +11,8 @@ local _M = {}
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
 local MAX_BUFFERED_BODY = 64 * 1024
--- Two connection pools (upstream blocks) of nginx.conf. On a route with backend TLS, the first is the default pool if, and only if,
--- the backend speaks HTTP/2. The second reuses no connections.
+-- Two connection pools, which are upstream blocks of nginx.conf. A route with backend TLS has DEFAULT_HTTP2_TLS_POOL as its default pool
+-- exactly if its backend speaks HTTP/2, so that name reveals the protocol. TLS_POOL_WITHOUT_KEEPALIVE reuses no connections.
 local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
 local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
 
@@ -24,7 +24,8 @@ function _M.new(pdk)
     local ngx, builtin = ngx, pdk.builtin
     local tries = builtin.tries -- the part of the balancer that applies a policy to each try
     local sessions = builtin.sessions -- reads and issues the tokens of sticky sessions
-    local backend_tls = builtin.backend_tls -- looks up TLS settings by their name (conf.tls) and the configuration's version (r.stamp)
+    -- backend_tls:get looks up TLS settings by their name (conf.tls) and by the version of the configuration (r.stamp).
+    local backend_tls = builtin.backend_tls
     local hooks = {}
 
     -- Describe the policy in the output of `headgate explain`, which runs a request without sending it.
@@ -54,7 +55,7 @@ function _M.new(pdk)
     -- Buffer a small request body. Return true if the body is streamed instead, so that it cannot be sent again.
     local function buffer_or_stream_body(r)
         local length = r.body_length()
-        if length == 0 or not r:streams() then
+        if length == 0 or not r:streams() then -- there is no body, or nginx buffers it anyway
             return false
         end
         if length < 0 or length > MAX_BUFFERED_BODY then -- a negative length means unknown
@@ -88,7 +89,7 @@ function _M.new(pdk)
 
     -- Runs just before the request goes to the backend, and hands the policy to the balancer.
     function hooks.send(conf, r)
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             return explain(conf, r)
         end
         local policy = r.delivery
@@ -99,11 +100,12 @@ function _M.new(pdk)
         end
         policy.streamed = conf.attempts and buffer_or_stream_body(r) -- only a retry needs the body a second time
         if not conf.tls then
-            return tries.begin(policy)
+            return tries.begin(policy) -- hands the policy to the balancer
         end
         local http2 = r.route.pool == DEFAULT_HTTP2_TLS_POOL
-        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings.
-        -- So tries.secure, which includes tries.begin, returns a separate pool for these settings, or nil if they are unusable.
+        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings. So call
+        -- tries.secure instead of tries.begin. It also hands the policy to the balancer, and returns a connection pool that is reserved for
+        -- these TLS settings. It returns nil if the settings are unusable.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics

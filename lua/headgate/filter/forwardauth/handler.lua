@@ -12,17 +12,19 @@ local credentials = require "headgate.pdk.credentials"
 local _M = {
     -- This filter shares its settings with the basicauth filter, and handles conf.external.
     part = "external",
-    -- These settings do not affect who is allowed, so the fingerprint (see _M.checks) leaves them out.
+    -- These settings do not affect who is allowed. The router leaves them out when it compares the checks of two routes.
     ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
 local EMPTY = {}
 local CHECK_ID = "auth-url"
--- The server may replace these headers. But clients send them legitimately, so they are not removed as forged identity headers.
+-- The authentication server's response may replace these headers in the backend request. Other such headers are removed from the client's
+-- request, because they could be a forged identity. These two are kept, because clients send them legitimately.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- Return a fingerprint of the check. The router compares fingerprints to tell whether two routes have the same protection. Equal
--- settings that contain a variable such as ${namespace} can expand differently, so the route's Kubernetes object is then included.
+--- Return a fingerprint of the check. The router compares fingerprints to tell whether two routes have the same protection.
+-- A variable such as ${namespace} makes equal settings mean different things for different Ingresses. If the settings contain such a
+-- variable, the fingerprint also includes the route's Kubernetes object (route.source).
 function _M.checks(external, route, serialize)
     local fingerprint = serialize(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
@@ -33,7 +35,9 @@ function _M.checks(external, route, serialize)
     return fingerprint
 end
 
---- Describe the check for `headgate explain`. The server is not called, and the request continues as if it had passed.
+--- Describe the check for `headgate explain`, where r:note adds a line to the output. The authentication server is not called, and the
+-- request continues as if it had passed.
+-- `server` is the client for the authentication server, from auth_url.new.
 local function explain(conf, r, server)
     local external = conf.external
     local password_suffices = conf.any and conf.password
@@ -48,7 +52,8 @@ local function explain(conf, r, server)
     r:note((password_suffices and "failing that, " or "") .. "the authentication server "
         .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
     if external.signIn then
-        local page = external.fill_sign_in(r):match("^[^?]*") -- the query may hold a token
+        -- fill_sign_in returns the URL of the sign-in page for this request. Leave out its query, which may hold a token.
+        local page = external.fill_sign_in(r):match("^[^?]*")
         r:note("a client that is not signed in is redirected to " .. page)
     end
 end
@@ -66,11 +71,11 @@ local function authenticate(conf, r, server)
             needs_server = password_status == 200 -- the password is right, and the server must agree
         end
         if not needs_server then
-            return password_status, { r.password_challenge }
+            return password_status, { r.password_challenge } -- the challenge is basicauth's value for WWW-Authenticate
         end
     end
-    -- Call server.check(conf.external, r), which sends the subrequest. For the duration of that call, with_disclosed restores the
-    -- client's headers that the proxy has removed as credentials of this check (see hooks.build).
+    -- Call server.check(conf.external, r), which sends the subrequest. hooks.build below declares some headers as credentials of this
+    -- check, and the proxy has therefore removed them from the request. with_disclosed puts them back for the duration of the call.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     local server_rejected = result.status == 401 or result.status == 403
@@ -88,11 +93,12 @@ function _M.new(pdk)
 
     -- `owner` is the level at which the filter is attached, such as the Gateway or the route.
     function hooks.build(conf, route, owner)
-        -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy to leave the
-        -- allow-list to hooks.access, instead of rejecting such a client.
+        -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy not to reject such a client,
+        -- because hooks.access evaluates the allow-list.
         conf.checks_allow_list = conf.any
         auth_url.build(conf.external)
-        -- Protect the headers that are copied from the server's response to the backend request, such as x-user.
+        -- Protect the headers that are copied from the server's response to the backend request, such as x-user. normalized_copied_names
+        -- has their names in normalized spelling, and conf.external.copied has them as they were configured.
         for _, name in ipairs(conf.external.normalized_copied_names) do
             if not CLIENT_HEADERS[name] then
                 -- The backend trusts this header, so the proxy removes any value that the client sent.
@@ -125,7 +131,7 @@ function _M.new(pdk)
             return set_backend_headers(conf, r)
         end
         r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             return explain(conf, r, server)
         end
         local status, challenges = authenticate(conf, r, server)

@@ -1,7 +1,7 @@
 --- Changes the headers of every response of a route (headers.Response in Go). The settings are:
 --   set      pairs of a header name and a value; an empty value removes the header
---   edits    a list of { "set", "add" or "remove", name, value }
---   summary  describes the edits for `headgate explain`
+--   edits    an optional list of further changes, each of the form { "set" | "add" | "remove", name, value }
+--   summary  a text that describes the edits for `headgate explain`
 --
 -- The hook `build` prepares these settings (conf) once, `first` runs at the start of each request r, and `header` runs for
 -- each response.
@@ -15,7 +15,8 @@ function _M.new()
         for i, header in ipairs(conf.set) do
             local name, value = header[1], header[2]
             names[i] = name
-            if value ~= "" then -- otherwise header.value stays nil, which removes the header
+            -- Prepare the field header.value for hooks.header. It stays nil for an empty value, because assigning nil removes a header.
+            if value ~= "" then
                 header.value = value
             end
             conf.hsts = conf.hsts or name:lower() == "strict-transport-security" -- whether the route sets HSTS itself

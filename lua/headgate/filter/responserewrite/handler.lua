@@ -27,7 +27,7 @@ local function replace_path(rule, r, path)
     if sub(path, 1, #from) ~= from then
         return nil
     end
-    local attributes = match(to, "%s*;.*") or ""
+    local attributes = match(to, "%s*;.*") or "" -- everything from the first ";" on, such as "; Secure"
     return sub(to, 1, #to - #attributes) .. sub(path, #from + 1) .. attributes
 end
 
@@ -43,7 +43,8 @@ local function replace_domain(rule, r, text)
 end
 
 local function rewrite_cookie(conf, r, cookie)
-    -- Visit each "; Name=value" attribute. `head` is the text up to the value. A nil result leaves the attribute unchanged.
+    -- Visit each attribute of the cookie. For "; Path=/app", head is "; Path=", name is "Path" and value is "/app". If the callback returns
+    -- nil, gsub leaves the attribute unchanged.
     return (gsub(cookie, "(;%s*(%a+)%s*=%s*)([^;]*)", function(head, name, value)
         name = lower(name)
         local new

@@ -1,8 +1,9 @@
 --- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set.
 --
--- Each variable gets a reader, which is a function that returns its value for the request `r`. For example, the reader of $tier first
--- looks in r.snippet.values, where `set $tier gold` would have stored a value. Next, it evaluates the snippet's `map ... $tier`,
--- if there is one. If the snippet does not define the variable at all, the reader returns the standard variable of that name.
+-- Each variable gets a reader, which is a function that returns its value for the request `r`. r.snippet holds the state of that request.
+-- For example, the reader of $tier first looks in r.snippet.values, where `set $tier gold` would have stored a value. Next, it evaluates
+-- the snippet's `map ... $tier`, if there is one. If the snippet does not define the variable at all, the reader returns the standard
+-- variable of that name.
 local template = require "headgate.pdk.template"
 local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
@@ -41,7 +42,7 @@ end
 function _M.match_client_ip(r, ranges)
     local address = r.snippet.address -- computed once per request
     if not address then
-        local raw = unmap_ipv4(r.get("binary_remote_addr") or "")
+        local raw = unmap_ipv4(r.get("binary_remote_addr") or "") -- turns an IPv4-mapped IPv6 address into 4 bytes
         -- A client without an IP address, as on a Unix socket, gets "x", which is in no range.
         local family = FAMILY_BY_LENGTH[#raw] or "x"
         address = family .. gsub(raw, ".", hex)
@@ -93,7 +94,7 @@ local function auth_response_reader(name)
     local header_name = match(name, "^upstream_http_(.+)")
     if header_name then
         return function(r)
-            local response_headers = r.auth.kept or EMPTY
+            local response_headers = r.auth.kept or EMPTY -- the headers of that response that the auth-url filter has kept
             return response_headers[header_name]
         end
     end
@@ -137,7 +138,8 @@ local function evaluate_map(r, map)
     return map.default(r)
 end
 
--- Compile a map or geo block into a reader, which saves its result for the rest of the request.
+-- Compile a map or geo block into a reader, which saves its result for the rest of the request. The block is changed in place: `compile`
+-- turns each of its templates into a function of the request.
 local function compile_map(name, map, compile)
     map.key, map.default = compile(map.key), compile(map.default)
     for key, value in pairs(map.exact or EMPTY) do
@@ -155,7 +157,7 @@ end
 local function read_nothing() end
 
 --- Compile the variable definitions of a program in place, and return the compiler for its other templates.
--- @treturn function compile(text, escape); see below
+-- @treturn function compile(text, escape), which turns a template such as "${host}/a" into a function of the request
 -- @treturn table the readers of the variables that come from request headers, by name. The table grows as compile() meets such
 --   variables. With it, the snippet can save the values that the client sent, before another filter changes the headers.
 function _M.compiler(program)
@@ -175,7 +177,7 @@ function _M.compiler(program)
             local state = r.snippet
             local read = custom_readers[name] or read_standard
             local value = state.values[name] or read(r) or ""
-            state.copied = state.copied + #value
+            state.copied = state.copied + #value -- the total size of the values that this request has read
             if state.copied > MAX_COPIED_BYTES then
                 r:fail("internal-error", "the variables of a snippet are too large")
                 return ""
@@ -202,7 +204,8 @@ function _M.compiler(program)
     for name, map in pairs(maps) do
         custom_readers[name] = compile_map(name, map, compile)
     end
-    for name, text in pairs(program.fromAuth or EMPTY) do -- auth_request_set
+    -- Compile the templates of auth_request_set, in which $upstream_* refers to the authentication server's response.
+    for name, text in pairs(program.fromAuth or EMPTY) do
         local no_escape = nil
         program.fromAuth[name] = compile(text, no_escape, auth_response_reader)
     end

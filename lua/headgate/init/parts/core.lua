@@ -46,8 +46,8 @@ local worker_report = report.new({
     meta = meta_dict, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share, for example of requests in flight. The address of their shared memory is
--- recorded in `lossless_dict`, so that the workers find the same counters after a reload.
+-- The counters that all workers share, for example of requests in flight. The address of their shared memory is recorded in meta_dict,
+-- which never evicts entries, so that the workers find the same counters after a reload.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, lossless_dict = meta_dict, now = monotonic_now, random = math.random,
 }))
@@ -56,8 +56,9 @@ local pushed_state = state.new({
     dict = config_dict, meta = meta_dict, counters = counters, decode = cjson.decode, report = worker_report,
     yield = yield,
 })
--- kind() returns a per-worker cache of the pushed objects of one kind, each converted by the given function. A "setting" is any object
--- that routes refer to by name. The first cache returns such objects unchanged, and the second compiles them into IP allow-lists.
+-- kind(name, convert) returns a per-worker cache of the pushed objects of one kind, each converted by the given function. A "setting" is
+-- any object that routes refer to by name. `settings` returns such objects unchanged. `client_lists` is for the settings that are IP
+-- allow-lists, and compiles them.
 local settings = pushed_state:kind("setting", function(decoded) return decoded end)
 local client_lists = pushed_state:kind("setting", address_list.build)
 
@@ -79,7 +80,7 @@ local variables = variable.open({
 local get_variable = variables.get
 -- The handover passes the routing result of a request on to its later phases.
 local request_handover = handover.new({ get_request = base.get_request })
-local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C })
+local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C }) -- fast access to the request's headers
 
 --- Return ngx.status through a direct FFI call. The local variable avoids a tail call, which LuaJIT cannot compile.
 local function response_status()
@@ -102,7 +103,7 @@ return {
     now = monotonic_now,
     yield = yield,
     timers = worker_timers,
-    -- Frees a request's resources even if nginx aborts its Lua code. place() returns a key for the current request.
+    -- Frees a request's resources even if nginx aborts its Lua code. request_handover.place() returns a key for the current request.
     cleanups = cleanups.new(request_handover.place),
     report = worker_report,
     counters = counters,

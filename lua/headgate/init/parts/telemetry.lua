@@ -24,13 +24,13 @@ local traffic = require "headgate.telemetry.traffic"
 local ngx = ngx
 local config_dict = core.dict -- the shared dict that holds the configuration
 local monotonic_now = core.now
-local yield = core.yield
+local yield = core.yield -- sleeps for a millisecond, so that other requests can run
 local state = core.state -- this worker's view of the configuration; stamp() identifies its version
-local variables = core.variables
+local variables = core.variables -- fast access to nginx variables
 local get_variable = core.get
 local handover = core.handover -- holds the routing result of the current request
 local headers = core.headers
-local peer_registry = balancing.peers
+local peer_registry = balancing.peers -- peer_registry.runtimes has the load balancer's state of each upstream, by ID
 local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its routes, or nil
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
@@ -51,8 +51,8 @@ local function request_start()
     return seconds
 end
 
--- The metrics of each route and of each upstream are stored under one string, its label. The next three functions tell the metrics
--- module whether a label is still in use, so that it can drop the metrics of deleted routes and upstreams.
+-- The metrics of a route or an upstream are stored under one string, which is called its label. The metrics module drops the metrics of
+-- deleted routes and upstreams. It finds them with is_label_in_use below, which needs the next two helpers.
 
 --- has_gateway_route(hostname, label) reports whether a route with this label exists on any listener of a Gateway.
 local has_gateway_route = gateway_hosts.label_finder({
@@ -105,7 +105,8 @@ local function lacks_source_port(address)
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
--- failure_tracker determines why a request has failed. If metrics are on, failure_reports records these failures in a shared dict.
+-- failure_tracker determines why a request has failed. If metrics are on, it passes each failure to failure_reports, which queues it for
+-- the daemon in a shared dict.
 local failure_reports = config.metrics and failure_report.new({
     dict = ngx.shared.headgate_failures, get = get_variable, label = handover.label, encode = cjson.encode,
     now = ngx.now, exiting = ngx.worker.exiting,
@@ -121,7 +122,8 @@ local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get_variable, handover = handover,
     req = ngx.req, ids = trace_ids, random = math.random, now = monotonic_now,
     may_have = headers.may_have, -- a fast test that is false if a request header is certainly absent
-    append = variables.append, later = core.timers.later,
+    append = variables.append, -- appends the value of an nginx variable to a buffer
+    later = core.timers.later, -- starts a timer
     clock = tracing.clock, started = request_start, age = request_age,
 })
 

@@ -5,8 +5,9 @@
 -- The examine_* functions return the reason for rejecting, or a false value. See docs/design/path-normalization.md.
 --
 -- checks.of(route) is the set of a route's access checks, such as a login or an IP allow-list. Most checks have the same result for every
--- path, so it is enough to compare two such sets. Deny rules are the exception, and we evaluate them again for each reading. They are
--- the deny prefixes of a route (paths that it must not serve, because another rule protects them), and the rules of an nginx snippet.
+-- path, so it is enough to compare two such sets. Deny rules depend on the path, so we evaluate them again for each reading. There are two
+-- kinds of deny rules: the rules of an nginx snippet, and a route's deny prefixes (route.closings), which are paths that the route must not
+-- serve because another rule protects them.
 --
 -- `r` is the request. A host has rules, and a rule has one route, or several weighted ones (rule.variants) if it splits traffic.
 local checks = require "headgate.route.protection.checks"
@@ -24,6 +25,7 @@ local NONE = {}
 -- No rule's path contains this byte. So only a rule for all paths, such as the prefix "/", matches UNLISTED_PATH.
 local UNUSED_BYTE = "\1"
 local UNLISTED_PATH = "/" .. UNUSED_BYTE
+-- The reason for rejecting a request whose readings cannot all be examined.
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
@@ -73,7 +75,7 @@ function _M.new(deps)
     local find_loose_rules = deps.loose and loose.new(router)
     local self = {}
 
-    --- Could any path of a host refuse a request that has passed the checks of a route?
+    --- Report whether any path of a host might reject a request that has passed the checks of the given route.
     local function has_stricter_path(host, route)
         -- Shortcut: the host has no other route, and this route has no deny prefixes (closings).
         if host.single_route == route and not route.closings then
@@ -100,7 +102,7 @@ function _M.new(deps)
     --- Evaluate the deny rules of a route for a reading.
     -- @treturn table|nil the route that rejects the reading
     local function find_denying_route(r, route, reading, captures)
-        local deny_prefix_route = router:closing(route, reading.path, reading)
+        local deny_prefix_route = router:closing(route, reading.path, reading) -- tests the route's deny prefixes
         if deny_prefix_route then
             return deny_prefix_route
         end
@@ -114,7 +116,8 @@ function _M.new(deps)
     end
 
     --- Find a route of the rule that would reject this reading, or that needs a check which the request has not passed.
-    -- If the rule splits traffic, a closed route counts only if all of the rule's routes are closed.
+    -- A closed route (route.unavailable) rejects every request. If the rule splits traffic, a closed route counts only if all routes of the
+    -- rule are closed.
     local function find_blocking_route(r, rule, reading)
         local passed = checks.of(r.route)
         local closed_route
@@ -123,7 +126,8 @@ function _M.new(deps)
             local required = checks.of(route)
             if route.unavailable == true then
                 closed_route = route
-            -- The request is entitled to every route of the rule that it has really matched, so only their deny rules matter.
+            -- Compare the checks, except for the rule that the request has really matched. The traffic split could have sent the request to
+            -- any route of that rule, so only the deny rules of those routes matter.
             elseif rule ~= r.matched_rule and not checks.includes(passed, required) then
                 return route
             else
@@ -142,7 +146,7 @@ function _M.new(deps)
     -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
     local function examine_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
-        local loose_rules = NONE
+        local loose_rules = NONE -- the rules that match only if letter case and a trailing slash are ignored
         if find_loose_rules then
             loose_rules = find_loose_rules(reading.host, reading.path, rule) -- nil if a regex fails
         end
@@ -159,16 +163,17 @@ function _M.new(deps)
             end
             blocking_route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
-        -- Also try the rules that match only if letter case and a trailing slash are ignored.
-        reading.loose = true -- makes deny rules match in that way too
+        -- Also try the loose rules.
+        reading.loose = true -- makes deny rules ignore letter case and a trailing slash too
         for _, loose_rule in ipairs(loose_rules) do
             blocking_route = blocking_route or find_blocking_route(r, loose_rule, reading)
         end
         return blocking_route and describe_rejection(reading, blocking_route)
     end
 
-    --- Examine the readings of a backend that does not decode escapes such as "%20". They matter if a protected rule is written as
-    -- "/my%20files". We ignore rules whose path has no such escape. Suppose that "/my files" is public, and "/" is protected. The undecoded
+    --- Examine the readings of a backend that does not decode harmless escapes such as "%20". These readings matter if the path of a
+    -- protected rule is written with such an escape, as in "/my%20files".
+    -- We ignore the rules whose path has no escape. To see why, suppose that "/my files" is public, and "/" is protected. The undecoded
     -- reading "/my%20files" matches only "/", but that is no reason to reject an ordinary request for the public path.
     local function examine_undecoded_readings(r, host, target, name)
         local keep_escapes = true
@@ -179,7 +184,8 @@ function _M.new(deps)
         for _, path in ipairs(paths) do
             if readings.has_harmless_escapes(path) then
                 local rule, err = router:rule(host, path)
-                -- To learn whether the rule's path has the escape, destroy the escapes and match again. Such a rule no longer matches.
+                -- To learn whether the rule's path contains the escape, replace each "%" in the reading by a byte that no rule has, and
+                -- match again. If another rule matches now, the first rule needed the escape.
                 local rule_without_escapes = router:rule(host, (gsub(path, "%%", UNUSED_BYTE))) or NONE
                 if err then
                     return UNDECIDED
@@ -207,6 +213,7 @@ function _M.new(deps)
         end
         r.matched_rule = r.matched_rule or router:rule(r.host, r.path)
         for i, path in ipairs(paths) do
+            -- The first reading is the target's own path. It is the one that the router used, unless the router has normalized it.
             local is_routed_path = i == 1 and not name and path == r.path
             local reason = examine_reading(r, { host = host, path = path, name = name }, is_routed_path)
             if reason then
@@ -227,7 +234,7 @@ function _M.new(deps)
             return "the host name is too long, and has characters that no name may have"
         end
         -- A backend that joins Host and target into one URL reads the end of a name such as "a.example\admin" as the start of the path.
-        -- With the target "/x", that gives "/admin/x". The gsub drops the leading backslash.
+        -- path_prefix is that end, "\admin". With the target "/x", the joined target is "/admin/x". The gsub drops the leading backslash.
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
         local reason = joined_target and examine_all_readings(r, r.host, joined_target, name)
         for _, other in ipairs(names) do
@@ -250,7 +257,7 @@ function _M.new(deps)
     local function examine_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
-        -- snippet.is_internal_request is set after a rewrite. snippet.scope.target is the path of a proxy_pass directive.
+        -- A snippet sets is_internal_request when it has rewritten the path. scope.target is the path of its proxy_pass directive.
         local rewritten_by_snippet = snippet and (snippet.is_internal_request or snippet.scope.target)
         -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
         if route.rewrite and not r.keeps_path then
@@ -267,7 +274,8 @@ function _M.new(deps)
     --- This is a cheap first test for the caller. If it is false, no reading of a path can bypass a check on that host.
     self.has_stricter_path = has_stricter_path
 
-    --- A backend may believe X-Forwarded-Host. Could the host that this header names refuse a request that has passed a route's checks?
+    --- Report whether the host that X-Forwarded-Host names might reject a request that has passed the checks of `route` on `host`. That
+    -- matters because a backend may believe this header.
     -- @tparam string|boolean name the hostname from X-Forwarded-Host, or true if that header is malformed
     function self.is_stricter_host(name, host, route, stamp)
         if name == true then
@@ -287,7 +295,7 @@ function _M.new(deps)
     -- @treturn table r
     function self.examine(r)
         r.path = tostring(r.path)
-        -- r.carried is the state of a request that was routed again, in this case to fetch an error page.
+        -- r.carried is set if the request was routed a second time, for example to fetch an error page.
         if r.carried and r.carried.fetches_error_page then
             return r -- the path of an error page comes from the configuration, not from the client
         end

@@ -3,11 +3,12 @@
 -- The cookie's value has one of three formats:
 --
 --   <key>                         headgate's format
---   ~<mark><key>                  the same for a canary. It shares the cookie with the main upstream, so an 8-character mark
---                                 tells which upstream the session belongs to.
+--   ~<mark><key>                  headgate's format for a canary. A canary uses the same cookie name as the main upstream, so a
+--                                 mark of 8 characters tells which of the two upstreams the session belongs to.
 --   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
 
--- With this as its second argument, get() may return a "span": a view of nginx's bytes that has the methods of a string.
+-- A span is a view of nginx's memory that has the methods of a string, but needs no copy. self.get(variable) reads an nginx variable. If it
+-- gets without_copy as its second argument, it may return a span instead of a string.
 local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
@@ -21,6 +22,7 @@ local DEFAULT_NAME = "INGRESSCOOKIE"
 local MAX_VALUE_BYTES = 128
 -- The position of the mark's last character: "~" and 8 more.
 local MARK_END = 9
+-- Limits for the examination of User-Agent: of the whole header, and of the text after a browser's name.
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
 --- Create the cookie jar of an upstream: the object that reads and sets its sticky cookie.
@@ -59,7 +61,7 @@ local function ingress_nginx_suffix(self)
 end
 
 --- Report whether a cookie value is in ingress-nginx's format and belongs to this upstream.
--- @tparam table upstream built by balancer.builder(), with or without a sticky cookie
+-- @tparam table upstream an upstream of the load balancer. If it uses a sticky cookie, upstream.affinity.jar is its cookie jar.
 function _M.is_for(upstream, value)
     local jar = upstream.affinity and upstream.affinity.jar
     local separator = jar and value:find("|", 1, true)
@@ -90,9 +92,9 @@ function _M:read()
     end
 end
 
---- Report whether a browser rejects cookies with SameSite=None, or treats them as Strict. The list is Chromium's:
--- https://www.chromium.org/updates/same-site/incompatible-clients. The client controls User-Agent, so the cost is bounded
--- by using plain substring searches on only the start of the header.
+--- Report whether a browser rejects cookies with SameSite=None, or treats them as Strict. The list of these browsers comes from
+-- https://www.chromium.org/updates/same-site/incompatible-clients.
+-- The client controls User-Agent. To bound the cost, this function uses plain substring searches, and only on the start of the header.
 local function mishandles_same_site_none(user_agent)
     user_agent = (user_agent or ""):sub(1, MAX_AGENT_BYTES)
     local function has(text)

@@ -1,5 +1,5 @@
---- Records how each cluster is used, for the metrics and for `headgate clusters wait`. A request
--- only changes a table of its worker, and a timer publishes that table once a second.
+--- Records how each Kubernetes cluster is used, for the metrics and for `headgate clusters wait`. A request only updates a Lua table in its
+-- worker. Once a second, a timer publishes that table to the metrics and to a shared dict.
 --
 -- The daemon finds the open connections to a cluster in the kernel's list of sockets, but cannot see which of them are idle
 -- keepalive connections. So for ten seconds after each call of report(), the workers also publish their idle sockets.
@@ -11,9 +11,10 @@ local REPORT_REQUESTED_KEY = "clusters/asked" -- exists while the workers should
 local IDLE_PREFIX = "clusters/idle/" -- followed by a worker's ID
 -- Followed by a cluster's name, these hold the time of its last request, and of its last request in a sticky session.
 local LAST_REQUEST, LAST_SESSION = "clusters/request/", "clusters/session/"
+-- The lifetimes of these keys.
 local REPORT_REQUESTED_SECONDS = 10
 local IDLE_LIST_SECONDS = 2
-local REMEMBER_SECONDS = 24 * 3600
+local REMEMBER_SECONDS = 24 * 3600 -- for LAST_REQUEST and LAST_SESSION
 
 --- Create the recorder of a worker.
 -- @tparam table deps
@@ -67,8 +68,8 @@ function _M:report(name)
     for id = 0, deps.worker.count() - 1 do
         idle[#idle + 1] = deps.dict:get(IDLE_PREFIX .. id)
     end
-    local function age(key)
-        local time = deps.dict:get(key .. name)
+    local function age(prefix)
+        local time = deps.dict:get(prefix .. name)
         return time and math.max(0, deps.now() - time)
     end
     return {

@@ -45,9 +45,8 @@ func installDir() string {
 
 // BinDir returns the folder that contains ansible-playbook, and installs ansible-core first if necessary.
 //
-// If the installation is not possible, the test is skipped: a missing micromamba or an unreachable conda-forge is no bug in the
-// collection.
-// The test fails only in CI, and only if the installation fails although conda-forge is reachable.
+// If the installation is not possible, the test is skipped, because a missing micromamba or an unreachable conda-forge is not a bug in the
+// collection. The test fails only in CI, and only if the installation fails although conda-forge is reachable.
 func BinDir(t *testing.T) string {
 	t.Helper()
 	dir := installDir()

@@ -45,7 +45,7 @@ end
 -- @treturn table the claims from the ID token, which only a new ID token can update
 -- @treturn table the extra claims, from the access token and from userinfo
 local function split_claims(session)
-    local extra_claim_names = session.info
+    local extra_claim_names = session.info -- the session cookie stores the user's extra_claim_names under this name
     local from_id_token = { sub = session.claims.sub, iss = session.claims.iss }
     local extra_claims = {}
     for name, value in pairs(session.claims) do
@@ -59,7 +59,7 @@ local function split_claims(session)
 end
 
 --- Add claims to a user, without overwriting existing ones.
--- @tparam string|nil email the address to which claims.email_verified refers
+-- @tparam string|nil email the address that the source of these claims has named, and to which its email_verified therefore refers
 -- @treturn boolean whether any claim was added
 local function add_extra_claims(user, claims, email)
     -- Suppose that the ID token names boss@a.test, and userinfo says that ann@a.test is verified. The ID token's address wins, so
@@ -80,6 +80,7 @@ end
 
 --- Reuse the previous session's extra claims after the userinfo call has failed. During an outage (such as a timeout or a 503), the
 -- claims are kept until it ends. If the endpoint rejects the call (such as with a 401), they are kept for USERINFO_GRACE_SECONDS.
+-- @tparam table previous the user's existing session
 local function keep_previous_claims(user, previous, failure)
     local rejected_since = previous.doubted -- the session cookie stores userinfo_rejected_since under this name
     local is_rejection = not failure.temporary
@@ -138,7 +139,7 @@ function _M.new(providers)
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
     -- That token is addressed to some API and not to this client, so its audience is not checked. Its azp and sub must match, if present.
     local function add_access_token_claims(conf, provider, r, token, user)
-        -- conf.failures is the store in which providers.verify counts invalid tokens, to rate-limit them.
+        -- providers.verify rate-limits clients that send invalid tokens, and counts those tokens in conf.failures.
         local options = { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN }
         local token_claims = providers.verify(provider, token, ANY_AUDIENCE, r, options)
         if not token_claims then -- the token is not a valid JWT
@@ -163,7 +164,9 @@ function _M.new(providers)
             method = "GET", headers = { authorization = "Bearer " .. token },
             timeout = CALL_TIMEOUT,
         })
-        local failure = outage.of_userinfo(response, err) -- nil if the provider is up, even if it rejects the call
+        -- of_userinfo returns a temporary failure if the provider is down. It returns nil if the provider is up, even if it rejects the
+        -- call.
+        local failure = outage.of_userinfo(response, err)
         if failure then
             return nil, failure
         end
@@ -199,8 +202,8 @@ function _M.new(providers)
             -- The call has failed for an existing session.
             keep_previous_claims(user, previous, failure)
         elseif not has_required_claims(conf, user.claims, r) then
-            -- The call has failed for a new login that lacks needed claims. An outage fails the login. After a rejection, the user
-            -- logs in without these claims, and the call is retried soon.
+            -- The call has failed for a new login, and claims that the policies need are missing. If the provider is down, the login fails.
+            -- If it has rejected the call, the user logs in without these claims, and the call is retried soon.
             if failure.temporary then
                 return failure
             end
@@ -230,7 +233,8 @@ function _M.new(providers)
         if conf.accessTokenClaims then
             add_access_token_claims(conf, provider, r, tokens.access_token, user)
         end
-        -- The access token goes into a header, so it must consist of visible ASCII characters.
+        -- The access token goes into the Authorization header, so skip userinfo if the token has any character outside visible ASCII (! to
+        -- ~).
         if provider.userinfo and not tokens.access_token:find("[^!-~]") then
             failure = add_userinfo(conf, provider, r, tokens.access_token, user, previous)
         end
