@@ -80,7 +80,7 @@ func brokenStatus() Status {
 	s.Source.APIServer = "https://10.0.0.1:6443"
 	s.Source.OtherAPIServers = []string{"https://10.0.0.2:6443"}
 	s.Source.Credential = &Credential{Kind: "token", Expires: testTime().Add(5 * time.Minute), WarnFrom: testTime().Add(-time.Hour)}
-	s.LastKnownGood, s.Ready = true, false
+	s.LastKnownGood, s.Ready = true, false // nginx still serves a saved configuration
 	s.LastKnownGoodState = &LastKnownGoodState{Revision: 41, Pushed: testTime().Add(-3 * time.Hour)}
 	s.Error = "push revision 42: no answer"
 	s.Revision.Desired = 42
@@ -129,8 +129,8 @@ func compareGolden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// Normalized fills in the status's conditions, replaces nil lists and maps with empty ones, and sorts the certificates by expiry.
-// The tests in cmd/headgate/text use the same golden files as their input.
+// The JSON of each status must match its golden file, which the tests in cmd/headgate/text also use as their input. Normalized fills in the
+// status's conditions, replaces nil lists and maps with empty ones, and sorts the certificates by expiry.
 func TestJSON(t *testing.T) {
 	for name, s := range sampleStatuses() {
 		t.Run(name, func(t *testing.T) {
@@ -276,7 +276,8 @@ func TestCall(t *testing.T) {
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
-	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"} // LegacyPath names the legacy path
+	// An operation may have had another name in that release. LegacyPath then gives the whole path.
+	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"}
 	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
@@ -297,6 +298,7 @@ func TestCall(t *testing.T) {
 	}
 }
 
+// A second daemon must not be able to open the admin socket, and its attempt must not disturb the first daemon.
 func TestSecondDaemon(t *testing.T) {
 	dir := t.TempDir()
 	serveSocket(t, dir, healthyStatus)
@@ -387,6 +389,7 @@ func TestPaths(t *testing.T) {
 func scrape(t *testing.T, s Status) string {
 	t.Helper()
 	m := NewMetrics(func() Status { return s })
+	// Give the histograms of the build and push durations one observation each.
 	m.ObserveBuild(3 * time.Millisecond)
 	m.ObservePush(700 * time.Microsecond)
 	l, err := net.Listen("tcp", "127.0.0.1:0")

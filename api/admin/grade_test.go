@@ -35,6 +35,7 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"lost nodes", func(s *Status) { s.Reach.FreezeReason = "3 of 3 nodes" }, grade.Down},
 		// A failover would not help in the following cases, so the grade must stay Current.
 		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, uploadsOnDisk} }, grade.Current},
+		// The push has failed only because the host is overloaded.
 		{"overload", func(s *Status) { failedPush(s); s.Resources = []Resource{noConnections} }, grade.Current},
 		{"a broken Ingress", func(s *Status) { s.Problems, s.TooLarge = []Problem{{Name: "shop"}}, []string{"shop"} }, grade.Current},
 		{"a dead Service", func(s *Status) { s.HealthChecks.AllDown = []string{"shop/web/80"} }, grade.Current},

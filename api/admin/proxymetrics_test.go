@@ -20,8 +20,9 @@ import (
 	"headgate/api/proxymetrics"
 )
 
-// A scrape combines the daemon's metrics with those of the proxy (nginx). The daemon's metrics must be served whatever the proxy
-// returns. headgate_proxy_up must be 0 if the proxy's response is missing or malformed, or has metrics that are not the proxy's own.
+// A scrape combines the daemon's metrics with those of the proxy (nginx). The daemon's metrics must be served whatever the proxy returns.
+// headgate_proxy_up must be 0 if the proxy's response is missing or malformed. It must also be 0 if the response has a metric that belongs
+// to the daemon, such as go_goroutines.
 //
 // The proxy's response is Prometheus text, mixed with compact "#route" and "#upstream" lines that the daemon expands into series.
 func TestProxyMetrics(t *testing.T) {
@@ -115,9 +116,11 @@ func TestLargeProxyMetrics(t *testing.T) {
 	}
 }
 
-// When all of headgate's processes hang, a scrape must take only as long as the longest timeout.
-// Here the status and two collectors take 3 s each, and the request to the proxy ends after proxyTimeout (5 s). The scrape must still
-// contain the daemon's metrics, and the output of the translator: a callback that derives extra series from the proxy's metrics.
+// When all of headgate's processes hang, a scrape must take only as long as the longest timeout. Here the status and two collectors take 3
+// s each, and the request to the proxy ends after proxyTimeout (5 s).
+//
+// The scrape must still contain the daemon's metrics and the output of the translator. The translator is a callback that derives extra
+// series from the proxy's metrics.
 func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(context.Context) Collector { <-time.After(3 * time.Second); return nil }
@@ -161,9 +164,10 @@ func routeLines(routes int) (text []byte) {
 	return text
 }
 
-func scrapeRoutes(tb testing.TB, response []byte, header http.Header) *httptest.ResponseRecorder {
+// scrapeRoutes sends a scrape with the given request headers to a daemon whose proxy returns proxyResponse.
+func scrapeRoutes(tb testing.TB, proxyResponse []byte, header http.Header) *httptest.ResponseRecorder {
 	m := NewMetrics(healthyStatus)
-	m.IncludeProxy(func(context.Context) ([]byte, error) { return response, nil })
+	m.IncludeProxy(func(context.Context) ([]byte, error) { return proxyResponse, nil })
 	request := httptest.NewRequestWithContext(tb.Context(), http.MethodGet, "/metrics", nil)
 	request.Header = header
 	w := httptest.NewRecorder()

@@ -48,15 +48,16 @@ func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) 
 	return samples.String()
 }
 
-// The first route has a hostname that tries to inject a label. The second line matched no Ingress, and must be omitted.
+// The first route has a hostname that tries to inject a label. The second route line counts requests that have matched no Ingress, and must
+// be omitted.
 func TestTranslate(t *testing.T) {
 	const proxy = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
 #route|0|0|0|0|GET/404=3||||a/b
 headgate_proxy_connections{state="active"} 2
 headgate_proxy_workers 2
 `
-	// Only a.test gets a series for its certificate, and only one. b.test has no certificate. The Secret of c.test is invalid, so the
-	// proxy is told to keep whatever certificate it has.
+	// Only a.test gets a series for its certificate, and it gets only one although it is listed twice. b.test has no certificate. The Secret
+	// of c.test is invalid, so its certificate has only the flag Keep, which tells the proxy to keep the previous version.
 	served := &model.Model{
 		Hosts: []*model.Host{
 			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"},
@@ -64,10 +65,10 @@ headgate_proxy_workers 2
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", NotAfter: time.Unix(2e9, 0)}, {ID: "shop/broken", Keep: true}},
 	}
-	const route = `{…,host="a\",ingress=\"x/y",ingress="web",kind="Ingress",method="GET",` +
+	const labelsAndCount = `{…,host="a\",ingress=\"x/y",ingress="web",kind="Ingress",method="GET",` +
 		`namespace="shop",port="80",service="other/web",status="200"} 7`
-	const want = `requests` + route + `
-request_duration_seconds_count` + route + `
+	const want = `requests` + labelsAndCount + `
+request_duration_seconds_count` + labelsAndCount + `
 nginx_process_connections{…,state="active"} 2
 success{…} 3
 config_hash{…} 0
@@ -93,7 +94,8 @@ func TestAFailedReloadAndTheProcesses(t *testing.T) {
 	}
 }
 
-// The route has received 10 bytes and sent 20. Its 3 + 4 requests took 30 ms in total, and its 6 upstream responses took 25 ms.
+// The route has received 10 bytes and sent 20. Its requests took 30 ms in total: 3 are in the first histogram bucket, and 4 in the second.
+// Its 6 upstream responses took 25 ms.
 func TestHistogramsAndSizes(t *testing.T) {
 	got := translate(t, "#route|10|20|30 3 4|25 6|||b|shop/web|s|80\n", admin.Status{}, new(model.Model))
 	got = strings.ReplaceAll(got, `…,host="b",ingress="web",kind="Ingress",namespace="shop",port="80",service="s"`, "…")

@@ -12,8 +12,7 @@ import (
 // companion.
 func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	reconciler := clusterReconciler{services: shopWith(greenPod).Services} // the only Service is shop/web
-	// UsesCompanion says that the backend has a companion. NeedsCompanion, which is set below, says that its pods cannot be reached without
-	// it.
+	// UsesCompanion says that the backend has a companion. NeedsCompanion says that its pods cannot be reached without the companion.
 	backend := &reach.Backend{
 		BackendSettings: reach.BackendSettings{Service: reconciler.services[0].Key, Cluster: "green", UsesCompanion: true},
 	}
@@ -22,6 +21,7 @@ func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	}
 	backend.NeedsCompanion = true
 	got := reconciler.warnIfStillNeeded("green", []*reach.Backend{backend})
+	// headgate-np-web is the name of the companion.
 	if len(got) != 1 || !strings.Contains(got[0].Message, "headgate-np-web will be removed in cluster green") {
 		t.Errorf("got %v, want a warning about the companion of web", got)
 	}

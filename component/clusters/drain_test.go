@@ -15,10 +15,12 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A Kubernetes cluster is drained when no gateway host has traffic to it any more. In each case, one of two hosts reports some
-// activity. The key is the expected reason, or "" if the cluster is drained. LastRequest and LastSession say how many
-// seconds ago the last request, and the last request of a sticky session, went to the cluster. The first keeps the cluster in use for
-// 3 seconds, and the second for a minute.
+// A Kubernetes cluster is drained when no gateway host sends traffic to it any more. In each case, the first of two hosts reports some
+// activity, and the second is idle. The key is the expected reason why the cluster is still in use, or "" if it is drained.
+//
+// LastRequest is the age in seconds of the last request to the cluster. A request keeps the cluster in use for 3 seconds. LastSession is
+// the age of the last request of a sticky session. Such a request keeps the cluster in use for the time that is passed to summarizeDrain,
+// here one minute.
 func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 	for want, host := range map[string]HostDrain{
 		"":                                 {LastRequest: new(4.0), LastSession: new(61.0)},
@@ -62,8 +64,8 @@ func TestClustersThatNeverDrain(t *testing.T) {
 	}
 }
 
-// The kernel forwards one connection to each of three addresses. Two belong to cluster blue, including a terminating pod. The third
-// address exists in both clusters, but the gateway uses it for green, so it must not count for blue.
+// The kernel forwards one connection to each of three addresses. All three are pods of the cluster blue, and one of them is terminating.
+// The third address also exists in the cluster green. The gateway uses it for green, so its connection must not count for blue.
 func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	ready := netip.MustParseAddrPort("10.0.0.1:80")
 	terminating := netip.MustParseAddrPort("10.0.0.2:80")
@@ -75,7 +77,7 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		counters.AddActive(pod)
 	}
 	stream := &model.Stream{Namespace: "shop", Name: "db", Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
-	// A peer is an endpoint that gets new traffic, so the terminating pod is none. Peer.Cluster is an index into Shares: 1 is green.
+	// A peer is an endpoint that gets new traffic, so the terminating pod is not listed. Peer.Cluster is an index into Shares: 1 is green.
 	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(&model.Upstream{
 		Peers:    []model.Peer{{Address: ready}, {Address: sharedWithGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
@@ -91,7 +93,8 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	if h.KernelConnections != 2 || strings.Join(h.KernelServices, ", ") != "shop/db (tcp)" || err != nil {
 		t.Errorf("blue has %+v (%v), want 2 connections of shop/db", h, err)
 	}
-	// An older release reports only a total, without addresses. That must be an error, and not look like zero connections.
+	// The kernel's counters come from the VIP process. An older release of that process reports only a total, without addresses. That must be
+	// an error, and must not look like zero connections.
 	statsByStream[forward.KeyOf(stream)] = forward.Stats{Active: 3}
 	if err := h.countKernelFlows(served, statsByStream, blueAddresses); err == nil {
 		t.Error("the connections of an older VIP process count as drained")

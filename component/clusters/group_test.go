@@ -21,8 +21,9 @@ import (
 	"headgate/internal/retry"
 )
 
-// These tests run two gateway hosts, a and b, in front of two Kubernetes clusters. Cluster blue is the home, which defines the routes, and
-// starts with all traffic. A "shift" moves a share of the traffic to green. The shares are kept in a record that the hosts replicate.
+// These tests run two gateway hosts, a and b, in front of two Kubernetes clusters, blue and green. Blue is the home cluster, which defines
+// the routes, and it starts with all traffic. A "shift" moves a share of the traffic to green. The shares are kept in a record, which the
+// Manager's method exchange synchronizes with the other host. The method configure applies a reloaded configuration.
 
 // shopWith returns the objects of a cluster with an Ingress for the Service shop/web, which has the given endpoints.
 func shopWith(endpoints string) *snapshot.Snapshot {
@@ -41,15 +42,15 @@ const (
 	greenPod = "{addresses: [10.2.0.1]}"
 )
 
-// These are the positions of the clusters in the lists that the Manager reports. The configuration has them in the opposite order.
+// These are the positions of the clusters in the lists that the Manager reports. newEdgeHost configures them in the opposite order.
 const blueIndex, greenIndex = 0, 1
 
-// edgeHost is a Manager without API servers, which reads green's endpoints from its cache file. It also stands in for the daemon's
-// build loop, and for the channel to its partner, which is the other host. A host whose partner is nil cannot reach the other host.
+// edgeHost is a gateway host with a Manager, but without API servers. The Manager reads green's endpoints from a cache file instead.
+// edgeHost also stands in for the daemon's build loop (see boot), and for the connection to the other host (see Members and Call).
 type edgeHost struct {
 	*Manager
 	config  config.Config
-	partner *edgeHost
+	partner *edgeHost // the other host, or nil if this host cannot reach it
 	// runsOlderRelease makes the host respond like release 0.3, which does not support several clusters.
 	runsOlderRelease bool
 }
@@ -117,6 +118,7 @@ func (h *edgeHost) shiftToGreen(t *testing.T, percent int) {
 	}
 }
 
+// wantGreenWeight checks the weight that green has in the host's latest build.
 func (h *edgeHost) wantGreenWeight(t *testing.T, weight uint16) {
 	t.Helper()
 	synctest.Wait()
@@ -138,7 +140,7 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 		a.partner = newEdgeHost(t, "b", greenPod)
 		a.shiftToGreen(t, 10)
 		a.partner.wantGreenWeight(t, 10)
-		a.partner.boot(t, "b")
+		a.partner.boot(t, "b") // a restart
 		a.partner.wantGreenWeight(t, 10)
 		overview := a.Overview(t.Context())
 		if partner := overview.Hosts[0]; partner.Error != "" {
@@ -169,13 +171,14 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 	for _, c := range []struct {
 		greenOnA, greenOnB string // green's endpoints as seen by each host
-		older              bool
-		want               string
+		older              bool   // host b runs an older release
+		want               string // a part of the error
 	}{
 		{greenOnA: "", greenOnB: greenPod, want: "shop/web (green: no ready endpoint)"},
 		{greenOnA: greenPod, greenOnB: "", want: "host b cannot follow: these Services"},
 		{greenOnA: greenPod, greenOnB: greenPod, older: true, want: "older release"},
-		{greenOnA: bluePod, greenOnB: bluePod, want: "green: no such Service"}, // green's kubeconfig leads to blue
+		// Equal endpoints give both fake clusters the same UID, as if green's kubeconfig pointed to blue by mistake.
+		{greenOnA: bluePod, greenOnB: bluePod, want: "green: no such Service"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newEdgeHost(t, "a", c.greenOnA)
@@ -242,19 +245,21 @@ func TestADamagedRecordIsAProblemUntilItIsReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.boot(t, "b")
-		b.boot(t, "b") // another restart does not hide it
+		b.boot(t, "b") // the problem must also survive a second restart
 		a.partner = b
+		// The problem with the record is reported for the home cluster, blue. Hosts[0] is what host a learns about host b.
 		if got := a.Overview(t.Context()).Hosts[0].Warnings; len(got) != 1 || !strings.Contains(got[0], "problem with cluster blue") {
 			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.clusterStatuses()[blueIndex].Problems)
 		}
-		a.shiftToGreen(t, 10)
+		a.shiftToGreen(t, 10) // replaces the damaged record on host b
 		if got := b.clusterStatuses()[blueIndex].Problems; len(got) > 0 {
 			t.Errorf("the problem has stayed: %q", got)
 		}
 	})
 }
 
-// Green has all traffic but no endpoints, so the standby blue still serves the Service and must not count as drained.
+// Green gets all traffic, and blue becomes a standby, which serves only the Services that no other cluster can serve. Green has no
+// endpoints, so blue still serves shop/web and must not count as drained.
 func TestAStandbyThatServesAloneHasNotDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newEdgeHost(t, "a", "")

@@ -22,6 +22,7 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 			host := newEdgeHost(t, "late", greenPod) // the host's name, and the endpoints in the cluster green
 			c.record.Version = 1                     // makes the record newer than the host's own
 			host.adopt(c.record)                     // as if another host had sent it
+			// A problem with the record appears in the status of each cluster that is in use. The first cluster is blue.
 			firstClusterStatus := host.clusterStatuses()[0]
 			problems := strings.Join(firstClusterStatus.Problems, "\n")
 			if strings.Contains(problems, "the group uses cluster red") != c.reported {

@@ -7,9 +7,10 @@ import (
 	"headgate/test/kit/samples"
 )
 
-// During a rolling upgrade, gateway hosts with different releases exchange messages about the clusters' traffic shares and about
-// draining. The samples that were recorded from release 0.4 must still decode. Each file holds the messages of one topic, and the two
-// type arguments are today's types of its requests and responses. The samples package fails the test if decoding loses any field.
+// During a rolling upgrade, gateway hosts with different releases exchange messages about the clusters' traffic shares (recordTopic) and
+// about draining (drainTopic). The samples that were recorded from release 0.4 must still decode. Each file holds the messages of one
+// topic. The type arguments of DecodeExchanges are the current types of that topic's requests and responses. The samples package fails the
+// test if decoding loses any field.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, "testdata/0.4/"+string(recordTopic)+".txt")
 	samples.DecodeExchanges[group.Message[string], group.Message[HostDrain]](t, "testdata/0.4/"+string(drainTopic)+".txt")
@@ -32,8 +33,8 @@ func TestFilesOfRelease04(t *testing.T) {
 		t.Errorf("blue has the weight %d in the namespace default, want 70", got)
 	}
 	for _, cluster := range []string{"blue", "green"} {
-		m := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
-		endpointsFile := m.file()
+		watcher := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
+		endpointsFile := watcher.file()
 		sample := samples.File(t, endpointsFile)
 		samples.Decode[endpoints](t, sample)
 		stored, err := parseEndpoints(sample)

@@ -12,7 +12,7 @@ import (
 // as blue 2, green 0 and red 1. Blue is the home cluster, which defines the routes. Green may serve only the namespace "shop".
 //
 // A cluster's share prints as name:{weight standby}. For example, "blue:{0 true}" means that blue gets 0 % of the traffic, but is a standby
-// that takes over if no other cluster can serve.
+// that takes over if no other cluster can serve. Reset restores the configured weights.
 func TestShiftDividesTheTraffic(t *testing.T) {
 	clusters := []config.Cluster{
 		{Name: "blue", Home: true, Weight: new(2)},
@@ -36,7 +36,7 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 		{Shift{Percent: percent{"gren": 1}}, "the clusters are blue, green, red"},
 		{Shift{Percent: percent{"green": 1}, Standby: []string{"green"}}, "named twice"},
 		{Shift{Percent: percent{"green": 1}, Namespace: "blog"}, "may not serve namespace blog"},
-		// Blue and red need at least 1 % each.
+		// Only 1 % remains, but blue and red need at least 1 % each.
 		{Shift{Percent: percent{"green": 99}}, "cannot be divided among blue, red"},
 		{Shift{}, "give either"},
 	} {
@@ -52,7 +52,8 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 	}
 }
 
-// The remaining 4 % are divided in the proportion 1:98:1. Plain rounding would leave a and c without traffic, but each must keep 1 %.
+// The shift gives the cluster d 96 %. The clusters a, b and c divide the remaining 4 % by their weights 1, 98 and 1. Plain rounding would
+// leave a and c without traffic, but each must keep 1 %.
 func TestShiftRoundsNoClusterToZero(t *testing.T) {
 	shares, err := Shift{Percent: map[string]int{"d": 96}}.divide(Shares{"a": weighted(1), "b": weighted(98), "c": weighted(1), "d": {}})
 	if got, want := fmt.Sprint(shares), "map[a:{1 false} b:{2 false} c:{1 false} d:{96 false}]"; got != want || err != nil {

@@ -39,6 +39,7 @@ func TestAlertRulesMatchTheList(t *testing.T) {
 `
 	text, err := os.ReadFile(path)
 	must(t, err)
+	// Keep the handwritten text before the marker, and generate the rest.
 	want, _, _ := strings.Cut(string(text), marker)
 	want += marker
 	for _, k := range kinds() {
@@ -51,6 +52,7 @@ func TestAlertRulesMatchTheList(t *testing.T) {
 	}
 }
 
+// fakeProc returns a temporary folder that stands in for /proc. files maps relative paths to their content.
 func fakeProc(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -69,6 +71,7 @@ func TestStates(t *testing.T) {
 	conntrack := func(used string) map[string]string {
 		return map[string]string{"sys/net/netfilter/nf_conntrack_count": used, "sys/net/netfilter/nf_conntrack_max": "1000\n"}
 	}
+	// report returns a report from the proxy about one resource of the given kind, with the name "x".
 	report := func(kind string, usage luapush.Usage) luapush.Resources {
 		return luapush.Resources{Usage: map[string]map[string]luapush.Usage{kind: {"x": usage}}}
 	}
@@ -85,6 +88,7 @@ func TestStates(t *testing.T) {
 		{files: map[string]string{"sys/fs/file-nr": "90\t0\t100\n"}, want: "low file-descriptors (system): 90 of 100"},
 		{want: "ok file-descriptors (daemon)"},
 		{
+			// The ephemeral port range has 100 ports. The proxy reports that it has found no free source port for the upstream shop/web/80.
 			files: map[string]string{"sys/" + portRangeSysctl: "20000\t20099\n"}, proxy: luapush.Resources{NoSourcePort: "shop/web/80"},
 			want: "exhausted source-ports (busiest-endpoint): 100 of 100 (100%), used by Service shop/web; add pods",
 		},
@@ -93,7 +97,7 @@ func TestStates(t *testing.T) {
 			proxy: report("connections", luapush.Usage{Used: 80, Limit: 100, Refused: true, Users: users}),
 			want:  "exhausted connections (x): 80 of 100 (80%), used by Service shop/web (60), client 192.0.2.7 (20); repair",
 		},
-		// Reaching this limit is only "low". The disk is exhausted once the proxy reports it as full.
+		// A disk usage that reaches the limit is only "low". The disk is "exhausted" only once the proxy reports DiskFull.
 		{proxy: report("disk", luapush.Usage{Used: 1 << 30, Limit: 1 << 30}), want: "low disk (x): 1.0 GiB of 1.0 GiB"},
 		{proxy: luapush.Resources{DiskFull: true}, want: "exhausted disk (stateDir)"},
 	} {
@@ -135,8 +139,8 @@ func TestSourcePortsOfRealConnections(t *testing.T) {
 	}
 }
 
-// socketRowEnd has the columns of /proc/net/tcp that follow the state, up to the inode.
-// A row begins with "NUMBER: LOCAL_IP:PORT REMOTE_IP:PORT STATE", in hexadecimal. The port 9000 is 36864, an ephemeral port.
+// socketRowEnd is the end of a row of /proc/net/tcp: the columns after the state, up to the inode. A row begins with "NUMBER: LOCAL_IP:PORT
+// REMOTE_IP:PORT STATE", all in hexadecimal. For example, the port 0x9000 is 36864, which is an ephemeral port.
 const socketRowEnd = " 00000000:00000000 00:00000000 00000000 0 0 0\n"
 
 func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
@@ -144,7 +148,8 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 	const remote = " B80D0120000000000000000002000000:0050 " // [2001:db8::2]:80
 	row := func(port, state string) string { return local + port + remote + state + socketRowEnd }
 	upstreams := []*model.Upstream{upstreamAt("shop/web/80", "[2001:db8::2]:80")}
-	// tcp_tw_reuse is 0 for off, 1 for on, and 2 for loopback addresses only.
+	// The keys are values of tcp_tw_reuse: 0 for off, 1 for on, and 2 for loopback addresses only. Of the three rows below, the first always
+	// counts, and the third never does. The row in TIME_WAIT counts unless the kernel may reuse its port.
 	for reuse, want := range map[string]int64{"0": 2, "1": 1, "2": 2} {
 		proc := fakeProc(t, map[string]string{
 			"sys/" + portRangeSysctl:    "32768 60999",
@@ -158,8 +163,9 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 	}
 }
 
-// The status names the largest users of each resource. For conntrack, those are the Service and the client with the most connections.
-// For nginx's shared dicts, they are the namespaces with the most endpoints ("peers") and with the most routes ("metrics").
+// The status names the largest users of each resource. For conntrack, those are the Service and the client with the most connections. For
+// nginx's shared dict "peers", it is the namespace with the most endpoints. For the dict "metrics", it is the namespace with the most
+// routes.
 func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd      // to 192.0.2.2:80, in little-endian hex
 	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd // from 192.0.2.7 to port 443
@@ -183,6 +189,7 @@ func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 		forwarded := map[forward.Key]forward.Stats{forward.KeyOf(dns): {Active: flows}}
 		s.conntrackUsers = findConntrackUsers(t.Context(), proc, served, forwarded)
 		got := fmt.Sprint(s.resources())
+		// The percentages identify the resources: 80% is conntrack, 60% is the dict "peers", and 70% is the dict "metrics".
 		for _, want := range []string{
 			"(80%), used by " + service + ", client 192.0.2.7 (10)", "(60%), used by namespace shop", "(70%), used by namespace blog",
 		} {

@@ -2,8 +2,9 @@ package redact
 
 import "testing"
 
-// A value is shown only if it, or its name, is known to be harmless. Everything else becomes Mark, which is "[redacted]".
-// A Hider decides how a secret is shown: Blank gives Mark, and Digest gives a hash, by which processes can compare their values.
+// A value is shown only if the value or its name is known to be harmless. Everything else is replaced by Mark, which is "[redacted]". A
+// Hider is a function that replaces a secret. The Hider Blank returns Mark. The Hider Digest returns a hash, so that two processes can
+// compare their values.
 func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 	hide := Hider(Blank)
 	for _, c := range []struct{ got, want string }{
@@ -27,7 +28,9 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		// A regular expression is shown only if it matches a URL path. Any other might contain a token.
 		{Pattern(`(?i)^/shop/(.*)`), `(?i)^/shop/(.*)`},
 		{Pattern(`^/shop\?key=k`), Mark},
+		// The error message loses its quotation of the pattern "k(".
 		{RegexError("k(", `pcre_compile() failed: missing ) in "k("`), "pcre_compile() failed: missing )"},
+		// WithoutDigests replaces each digest in a text by Mark.
 		{WithoutDigests("a " + Digest("k")), "a " + Mark},
 		{Digest(Digest("k")), Digest("k")}, // A redacted value is not hashed again.
 	} {

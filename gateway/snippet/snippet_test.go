@@ -23,11 +23,13 @@ func outcome(findings []Finding) string {
 	return "whole"
 }
 
-// outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the
-// cases with "\n", a semicolon is missing.
+// outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off.
 //
-// The paths must fail closed if leaving out a directive could remove an access restriction. For example, "deny all;" gives
-// "whole closed": it is fully translated while snippets are enabled, and its paths respond with 503 while they are turned off.
+// The paths must fail closed if leaving out a directive could remove an access restriction. For example, "deny all;" gives "whole closed":
+// it is fully translated while snippets are enabled, and its paths respond with 503 while they are turned off.
+//
+// acme_shield stands for an unknown directive. In the cases with "\n", the first line lacks its semicolon, so the second line is read as
+// further arguments.
 var outcomesBySnippet = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
@@ -96,6 +98,7 @@ func TestRestrictionsFailClosed(t *testing.T) {
 	}
 }
 
+// A client can set any request header. If a snippet decides about access by a header that looks trustworthy, it gets a warning.
 func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 	// Each snippet maps to the header that the warning must name, or to "" if there must be no warning.
 	for text, want := range map[string]string{
@@ -123,7 +126,7 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 }
 
 func TestModSecurity(t *testing.T) {
-	const denying = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\""
+	const denying = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\"" // one rule that denies requests, continued over three lines
 	// As above, the outcomes are with snippets enabled and turned off.
 	for text, want := range map[string]string{
 		"SecRuleEngine On\n# why\nSecRuleRemoveById 1 2-3": "whole closed",
@@ -147,11 +150,11 @@ func TestModSecurity(t *testing.T) {
 	}
 }
 
-// Directives lists the documented directives. A directive with "no effect" must be ignored silently. A "reported" directive must cause
-// one finding, which names the directive and repeats its documented difference from nginx.
+// Directives() returns the documented directives. A directive whose Support is "no effect" must be ignored silently. A directive whose
+// Support is "reported" must cause one finding, which names the directive and repeats its documented difference from nginx.
 func TestUntranslatedDirectives(t *testing.T) {
 	for _, d := range Directives() {
-		name := strings.ReplaceAll(d.Name, "*", "x")
+		name := strings.ReplaceAll(d.Name, "*", "x") // turn a wildcard into a concrete name
 		found := translate(Ingress{Server: name + " value;"}).Findings
 		if d.Support == "no effect" && found != nil {
 			t.Errorf("%s: got %v, want no finding", name, found)
@@ -208,11 +211,13 @@ func FuzzTranslate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		r := translate(Ingress{Configuration: "deny all;" + text})
 		if outcome(r.Findings) != "closed" {
+			// If the paths are served, then their first access rule must still be the "deny all".
 			deniesFirst := r.Rules.RestrictsAccess && r.Rules.Program.Paths.Access[0].Value == "deny"
 			if !deniesFirst {
 				t.Errorf("%q opens the paths", text)
 			}
 		}
+		// Use the text for every snippet and every typed annotation. No summary line or message may be too long, or contain control characters.
 		in := Ingress{Server: text, Configuration: text, ModSecurity: text, Annotations: map[string]string{}}
 		for _, a := range Typed() {
 			in.Annotations[TypedPrefix+a.Name] = text

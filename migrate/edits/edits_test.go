@@ -8,14 +8,16 @@ import (
 	"headgate/migrate/edits"
 )
 
-// route returns a minimal HTTPRoute as YAML. The filter "not-converted" marks a route that fails closed.
+// route returns a minimal HTTPRoute as YAML, with one annotation value and one filter. The filter "not-converted" marks a route that fails
+// closed. All other values are arbitrary.
 func route(name, annotation, filters string) string {
 	const format = "---\nkind: HTTPRoute\nmetadata:\n  annotations:\n    dns: %s\n  name: %s\nspec:\n  filters:\n  - %s\n"
 	return fmt.Sprintf(format, annotation, name, filters)
 }
 
-// `headgate migrate` generates a file of objects, which the user may edit. When the command runs again, Merge carries those edits over
-// into the new file, like a three-way merge. In most cases here, the user has replaced the filter "not-converted" by the policy "own".
+// `headgate migrate` generates a file of objects, which the user may edit. When the command runs again, Merge carries those edits over into
+// the new file, like a three-way merge. In most cases here, the user has opened the closed route a: the filter "not-converted" is replaced
+// by the user's policy "own".
 func TestKeep(t *testing.T) {
 	const policy = "---\n# mine\nkind: EdgePolicy\nmetadata: {name: own}\n"
 	closed := route("a", "held", "not-converted")
@@ -58,7 +60,7 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-func TestKeepRefusesAFileThatItCannotRead(t *testing.T) {
+func TestMergeRefusesAFileThatItCannotRead(t *testing.T) {
 	generated := route("a", "held", "none")
 	// The edited files have invalid YAML, an object without a name, and the same object twice.
 	for _, edited := range []string{"kind: [", "kind: HTTPRoute\n", generated + generated} {

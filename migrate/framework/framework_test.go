@@ -17,9 +17,9 @@ import (
 // The framework converts another gateway's objects into Gateway API objects. It gives each object a verdict: "alike" if it will behave
 // the same, "different" if it will not, and "closed" if it will reject all requests because it may have unconverted access control.
 
-// fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts and rules. Each rule has a path, and optionally an IP
-// allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. "colour" is declared as harmless. The converter reads
-// no other field.
+// fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts, rules and optionally a certificate. Each rule has a path,
+// and optionally an IP allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. The converter reads no other field. It
+// declares the field "colour" and the annotations acme.test/buffer-* as harmless, which means that they cannot restrict access.
 func fakeProduct() framework.Product {
 	return framework.Product{
 		Name: "Acme", Command: "acme", ClassNameHints: []string{"acme"},
@@ -62,6 +62,7 @@ func site(name, annotations, spec string) string {
 		name, annotations, spec)
 }
 
+// gatewayAPI returns the manifest of a Gateway API object. metadata and spec are YAML fields.
 func gatewayAPI(kind, name, metadata, spec string) string {
 	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s, %s}, spec: {%s}}",
 		kind, name, metadata, spec)
@@ -150,7 +151,8 @@ func expectContains(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// A field that the converter never reads, such as "guard", might restrict access. It closes its rule unless it is unset or harmless.
+// A field that the converter never reads, such as "guard", might restrict access. It closes its rule unless it is unset or harmless. In the
+// table, closed has one character per rule: "x" for closed, and "-" for served. verdict is a part of the Site's verdict.
 func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	for _, c := range []struct{ annotations, spec, closed, verdict string }{
 		{"", "rules: [{path: /}, {path: /a}]", "--", "is alike[]"},
@@ -173,7 +175,8 @@ func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	}
 }
 
-// Site b protects /admin. Site a must be closed if it has the same prefix, because it could otherwise take those requests unprotected.
+// Site b protects /admin. The rule of Site a must be closed ("x") if it has the same prefix, because it could otherwise take those requests
+// unprotected. The rule of Site b is always served ("-").
 func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
 		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"),
@@ -215,6 +218,7 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
 	o := convert(t, framework.Options{}, input...)
+	// The copy of the route gets the annotation that makes external-dns ignore it. A leading "!" means that the text must be absent.
 	expectContains(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer",
 		"!192.0.2.50", "!metallb.io")
 	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`,
@@ -226,7 +230,8 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), "external-dns.alpha.kubernetes.io/ttl", "!/controller")
 }
 
-// A single Gateway needs no address pool. If there are two, each gets the annotation that requests its own address from a pool.
+// A single Gateway needs no address pool. If there are two, each gets the annotation that requests its own address from a pool. The second
+// Gateway here is "acme", which is generated for the Site.
 func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	private := gatewayAPI("Gateway", "private", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]")
 	expectContains(t, convert(t, framework.Options{}, private).allObjects(), "!"+framework.PoolAnnotation)
@@ -293,7 +298,8 @@ func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 	}
 }
 
-// The base64 value decodes to "first-line\nsecond-line". "public-name" stays visible, because the Site contains it too.
+// The report must hide each line of a Secret's values. The base64 value decodes to "first-line\nsecond-line". The value "public-name" stays
+// visible, because the Site contains it too.
 func TestValuesOfSecretsAreHidden(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /public-name, secret: keys}]"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: keys}, data: {a: Zmlyc3QtbGluZQpzZWNvbmQtbGluZQ==}, stringData: {b: public-name}}`)

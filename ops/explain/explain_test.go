@@ -75,6 +75,7 @@ func testDaemonState() DaemonState {
 	meta := func(namespace, name, origin string) snapshot.Meta {
 		return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Origin: origin}
 	}
+	// A problem's message is "mend NAME", so that the golden files show which problems were selected.
 	errorFor := func(kind, name string, reason problem.Reason) problem.Problem {
 		return problem.Problem{
 			Object: problem.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name,
@@ -290,7 +291,7 @@ func twelveEndpointsJSON() string {
 	return `{"peers":[` + strings.Join(list, ",") + `]}`
 }
 
-// The tests of cmd/headgate/text use the same golden files as input for the text output.
+// Run this test with -update to rewrite the golden files. The tests of cmd/headgate/text read the same files, and render them as text.
 func TestExplanationsMatchGoldenFiles(t *testing.T) {
 	for _, c := range goldenCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -355,7 +356,8 @@ func TestExplanationSurvivesJSON(t *testing.T) {
 	}
 }
 
-// 192.0.2.1 and 2001:db8::1 are the placeholders for an unknown client or destination address. The client port is always 50000.
+// Explain converts a Query into the probe that it sends to the proxy. In the probe, 192.0.2.1 and 2001:db8::1 are the placeholders for an
+// unknown client or listener address. The client port is always 50000.
 func TestProbeIsBuiltFromQuestion(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -446,18 +448,18 @@ func FuzzQuestion(f *testing.F) {
 	f.Add("http://a/", "GET / HTTP/1.1\r\n", "A: b\n\nGET /")
 	f.Fuzz(func(t *testing.T, url, method, header string) {
 		q := Query{URL: url, Method: method, Header: []string{header}}
-		p, err := q.parse()
+		parsed, err := q.parse()
 		if err != nil {
 			if !errors.Is(err, ErrInvalidQuery) {
 				t.Errorf("%q: %v", url, err)
 			}
 			return
 		}
-		l, ok := p.chooseListener(testListeners())
+		listener, ok := parsed.chooseListener(testListeners())
 		if !ok {
 			return
 		}
-		probe := p.buildProbe(l)
+		probe := parsed.buildProbe(listener)
 		for _, line := range slices.Concat([]string{probe.Method, probe.Target}, probe.Header) {
 			if strings.ContainsAny(line, "\r\n") {
 				t.Errorf("%q of %q holds a line end", line, url)

@@ -32,7 +32,8 @@ func TestUnservedRoutesAreListedFirst(t *testing.T) {
 	world.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
 
 	// Query.Name is a namespace or "namespace/name", so the bare name "edge" matches nothing. Query.Routes limits the listed routes.
-	// Each expected text has "gateway state routeCount", then "route [listeners] state" per route, then "policy state" per policy.
+	// Each expected text starts with "GATEWAY STATE ROUTE_COUNT". That is followed by "ROUTE [LISTENERS] STATE" for each route, and by "POLICY
+	// STATE" for each policy.
 	for query, want := range map[Query]string{
 		{Name: "a"}: "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; " +
 			"a/first [mail] serving; a/tls not serving",

@@ -21,6 +21,7 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 		return "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: r}\nspec: {" + spec + "}"
 	}
 	rule := func(fields string) string { return route("parentRefs: [{name: edge}], rules: [{" + fields + "}]") }
+	// ingress takes a hostname, a path and the fields of the backend's Service.
 	ingress := func(host, path, service string) string {
 		return fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: i}\n"+
 			"spec: {rules: [{host: %s, http: {paths: [{path: %s, pathType: Prefix, backend: {service: {%s}}}]}}]}", host, path, service)
@@ -87,8 +88,9 @@ func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 	}
 }
 
-// compareBounds checks recursively that, for each limit in s, a rule accepts the value at the limit and rejects the next value. Rules
-// are keyed by "parent.name", the last two elements of the field's path.
+// compareBounds checks recursively that each limit in the schema s has a rule, which accepts the value at the limit and rejects the next
+// value beyond it. s describes the field name inside the field parent. Rules are keyed by "parent.name", the last two elements of the
+// field's path.
 func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string, s *crdSchema) {
 	expectLimit := func(bound string, valid, invalid any) {
 		rule := rules[parent+"."+name]

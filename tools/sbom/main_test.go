@@ -8,6 +8,7 @@ import (
 	"testing"
 )
 
+// The test binary stands in for headgate. The dashboard ships preact, while typescript is only a development dependency.
 func TestSBOMListsOnlyShippedLibraries(t *testing.T) {
 	testBinary, err := os.Executable()
 	if err != nil {
@@ -29,11 +30,13 @@ func TestSBOMListsOnlyShippedLibraries(t *testing.T) {
 func TestReplacedModuleIsListedAsItsReplacement(t *testing.T) {
 	fork := &debug.Module{Path: "example.org/fork/v2", Version: "v2.0.1"}
 	libraries := listGoLibraries(&debug.BuildInfo{Deps: []*debug.Module{{Path: "example.org/original", Version: "v1.0.0", Replace: fork}}})
+	// The first library is always Go's standard library.
 	if len(libraries) != 2 || libraries[1].PackageURL != "pkg:golang/example.org/fork/v2@v2.0.1" {
 		t.Errorf("got %+v", libraries)
 	}
 }
 
+// The binary must be a Go program, which main.go, a source file, is not.
 func TestOtherFilesAreRejected(t *testing.T) {
 	if err := writeSBOM(io.Discard, "main.go", "1.2.3", ""); err == nil || !strings.Contains(err.Error(), "not a Go program") {
 		t.Errorf("got %v", err)

@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// A BGP OPEN must parse in both formats, even with a capability that the gobgp library cannot decode. Every truncated OPEN must fail.
+// A BGP OPEN has two formats for its optional parameters. Both must parse, even with a capability that the gobgp library cannot decode,
+// here the software version. Every truncated OPEN must fail.
 func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 	fixed := []byte{4, 0x5b, 0xa0, 0, 90, 192, 0, 2, 1} // version, AS_TRANS, hold time of 90 s, router ID
 	// Each capability consists of a code, a length and a value.
@@ -26,8 +27,9 @@ func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 		[]byte{65, 4, 0, 1, 0, 0}, // AS 65536
 	)
 	size := byte(len(capabilities))
-	// The middle part is the total length, the parameter type 2 (capabilities) and the parameter's length. The extended format of RFC
-	// 9072 starts with 255, 255 and has lengths of two bytes.
+	// Between the fixed fields and the capabilities are the total length of the parameters, the parameter type 2 (capabilities), and that
+	// parameter's length. In the usual format, each length has one byte. The extended format of RFC 9072 starts with 255, 255, and each length
+	// has two bytes.
 	for name, body := range map[string][]byte{
 		"usual format":    slices.Concat(fixed, []byte{size + 2, 2, size}, capabilities),
 		"extended format": slices.Concat(fixed, []byte{255, 255, 0, size + 3, 2, 0, size}, capabilities),
@@ -130,8 +132,8 @@ func TestRefusedHoldTime(t *testing.T) {
 	}
 }
 
-// The router ends a session with a Cease notification, and then closes the next connection without a message. After a prefix limit or
-// a shutdown, the status must still show the original reason. Each case gives a part of the status message after both steps.
+// The router ends a session with a Cease notification, and then closes the next connection without a message. After a prefix limit or a
+// shutdown, the status must still show the original reason. Each case has a part of the expected status message for each of the two steps.
 func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 	t.Parallel()
 	const routerASN, holdTimeSeconds = 64500, 600

@@ -24,7 +24,8 @@ type router struct {
 	t *testing.T
 }
 
-// establish starts a speaker that announces 198.51.100.1, completes the handshake as its router, and reads the initial updates.
+// establish starts a speaker that announces 198.51.100.1. It then plays the speaker's router: it completes the handshake, and reads the
+// initial updates.
 func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -112,6 +113,7 @@ func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	s, r := establish(t, 10*time.Minute)
 	nextHop, _ := packet.NewPathAttributeNextHop(netip.MustParseAddr("192.0.2.1"))
 	attributes := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(0), packet.NewPathAttributeAsPath(nil), nextHop}
+	// nlri converts prefixes to the form in which an UPDATE lists its routes.
 	update := encode(packet.NewBGPUpdateMessage(nil, attributes, nlri([]netip.Prefix{netip.MustParsePrefix("1.0.0.0/24")})))
 	// Repeat the UPDATE with different values in its last three bytes, which hold the /24 prefix. The prefixes count up from 1.0.0.0/24
 	// to 16.255.255.0/24.

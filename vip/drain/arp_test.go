@@ -12,7 +12,8 @@ import (
 	"headgate/vip/ndp"
 )
 
-// While it drains connections, the old owner keeps the virtual IP address (VIP) on its loopback. It must not reply to ARP or NDP for it.
+// After a virtual IP address (VIP) has moved, the old owner keeps the VIP on its loopback, so that its existing connections can finish. It
+// must not reply to ARP or NDP for that VIP. bothFamilies runs the test once for IPv4 and once for IPv6.
 func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -44,14 +45,13 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	})
 }
 
-// Drainer.Keep puts VIPs on the loopback.
-// If Keep cannot correct the ARP sysctls, the old owner would reply to ARP for the VIP and compete with the new owner. Keep must then
-// refuse the IPv4 VIP and name the fix, but still keep the IPv6 VIP.
+// Drainer.Keep puts VIPs on the loopback. If Keep cannot correct the ARP sysctls, the old owner would reply to ARP for the VIP, and compete
+// with the new owner. Keep must then refuse the IPv4 VIP and name the fix, but still keep the IPv6 VIP.
 func TestKeepRefusesIPv4WithUnsafeARPSettings(t *testing.T) {
 	n := networks()["IPv4"]
 	l := newLab(t, n)
-	// The kernel uses the higher of the values for "all" and for the interface, so this overrides the interface's safe value of 1.
-	// With 3, the host also replies for addresses of its other interfaces.
+	// With arp_ignore=3, a host also replies for the addresses of its other interfaces. Keep sets the safe value 1 on the interface, but the
+	// kernel uses the higher of that value and the value for "all".
 	l.oldOwner.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "3")
 	vip6 := networks()["IPv6"].vip
 	err := l.oldOwner.Do(func() error { return l.oldOwner.drainer.Keep([]netip.Addr{n.vip, vip6}, time.Now().Add(drainTime)) })

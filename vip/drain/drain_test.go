@@ -21,7 +21,8 @@ import (
 // own Drainer, and its Do and mustDo methods run a function in that namespace. networks returns the addresses for each IP family.
 // For IPv4, the old owner has 192.0.2.1/24, the new owner has 192.0.2.2/24, and the VIP is 192.0.2.10.
 
-// LocalAddresses must skip the VIPs, and prefer the link-local address for IPv6.
+// LocalAddresses returns the addresses at which other hosts can reach this host. It must skip the VIPs, and prefer the link-local address
+// for IPv6.
 func TestLocalAddresses(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	l := newLab(t, v4)
@@ -36,13 +37,14 @@ func TestLocalAddresses(t *testing.T) {
 	l.oldOwner.addVIP(v4.vip)
 	l.oldOwner.addVIP(v6.vip)
 	l.oldOwner.AddAddress(t, iface, v6.oldOwner)
-	// The link-local address is tentative for a moment.
+	// The link-local address is tentative for a moment, and LocalAddresses skips it during that time.
 	netns.Eventually(t, longTimeout, "both addresses are known", func() bool {
 		got4, got6 := localAddresses()
 		return got4 == v4.oldOwner.Addr() && got6 == l.linkLocalAddress(l.oldOwner)
 	})
 
-	// Without these two addresses, IPv4 has only the VIP left and so has no result. IPv6 falls back to the global address.
+	// Remove the host's own IPv4 address and its link-local address. IPv4 then has only the VIP left, and so has no result. IPv6 falls back to
+	// the global address.
 	l.oldOwner.RemoveAddress(t, iface, v4.oldOwner)
 	l.oldOwner.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocalAddress(l.oldOwner), 64))
 	if got4, got6 := localAddresses(); got4.IsValid() || got6 != v6.oldOwner.Addr() {
@@ -94,7 +96,8 @@ func TestForwardRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-// Available tests the kernel's support for draining. It must leave no nftables table behind, and name a missing capability.
+// Drainer.Available tests the kernel's support for draining. It must leave no nftables table behind. If the process lacks a capability, the
+// error must name it.
 func TestAvailable(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)

@@ -10,9 +10,12 @@ import (
 	"headgate/vip/drain"
 )
 
-// A lab is a LAN with a client and two gateway hosts, oldOwner and newOwner, each with a Drainer. A flow is a TCP connection from the
-// client, and countAlive counts the flows that still respond. bothFamilies runs a test with IPv4 and with IPv6; n holds the addresses.
-// mustDo runs a function in a host's network namespace, and tableCount counts the host's nftables tables. drainTime is one minute.
+// A lab is a LAN with a client and two gateway hosts, oldOwner and newOwner, each with a Drainer.
+//   - A flow is a TCP connection from the client, and countAlive counts the flows that still respond.
+//   - bothFamilies runs a test with IPv4 and with IPv6. Its argument n holds the addresses.
+//   - keepVIP puts the VIP on a host's loopback, and forwardTo makes a host forward unknown connections. Both take a duration.
+//   - moveVIP moves the VIP, and calls keepVIP and forwardTo with drainTime, which is one minute.
+//   - mustDo runs a function in a host's network namespace, and tableCount counts the host's nftables tables.
 
 // After a virtual IP address (VIP) has moved, the new owner forwards old connections and the old owner keeps the VIP on its loopback.
 // Both must end at their deadline, even if no process is left to clean up.
@@ -107,7 +110,7 @@ func TestANewProcessGoesOn(t *testing.T) {
 		if got := countAlive(oldFlows, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live after both processes started anew", got)
 		}
-		// Draining a second VIP must not affect the adopted one.
+		// Draining a second VIP must not affect the adopted one. Expire then ends the draining of only the first VIP, and Clear ends all of it.
 		other := n.vip.Next()
 		l.newOwner.mustDo(func() error {
 			return l.newOwner.drainer.Forward([]netip.Addr{other}, n.oldOwner.Addr(), time.Now().Add(drainTime))

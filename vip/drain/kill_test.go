@@ -44,7 +44,7 @@ func runChild(stateFile string) error {
 	}
 	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	for {
-		for _, n := range networks() {
+		for _, n := range networks() { // the test's addresses for IPv4 and for IPv6
 			// The steps act on both VIPs or on only one of them, to produce many different intermediate states.
 			vips := []netip.Addr{n.vip, n.vip.Next()}
 			for _, step := range []func() error{
@@ -65,11 +65,12 @@ func runChild(stateFile string) error {
 	}
 }
 
-// Whenever the process is killed, it may leave only addresses and nftables elements that expire by themselves. The next process then
-// removes the empty tables.
+// No matter when the process is killed, it may leave behind only addresses and nftables elements that expire by themselves. The next
+// process must then remove the empty tables.
 func TestKilledAtAnyMoment(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	lan := netns.NewLAN(t)
+	// e is a simulated host in its own network namespace. It gets the IPv4 and the IPv6 address of the VIP's new owner.
 	e := newEdge(t, lan, "edge", v4.newOwner, v4)
 	e.AddAddress(t, iface, v6.newOwner)
 	const rounds = 25
@@ -87,7 +88,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 		return len(e.Addresses(t, "lo")) == 2 && len(e.forwardingElements(t)) == 0 // only 127.0.0.1 and ::1 remain
 	})
 	e.drainer = e.newDrainer()
-	e.mustDo(e.drainer.Sweep)
+	e.mustDo(e.drainer.Sweep) // mustDo runs a function in the host's namespace
 	if e.tableCount() != 0 {
 		t.Errorf("%d tables are left after the sweep", e.tableCount())
 	}

@@ -14,8 +14,9 @@ const flowCount = 50
 // After the virtual IP address (VIP) has moved, existing TCP connections (flows) must keep working, because the new owner forwards
 // their packets to the old owner. New connections must stay on the new owner, whose server is named "fresh".
 //
-// In these tests, a lab is a LAN with a client and two hosts, and n holds their IPv4 or IPv6 addresses. moveVIP(from, to, address)
-// moves the VIP with draining; address is where the new owner reaches the old one.
+// In these tests, a lab is a LAN with a client and two hosts. bothFamilies runs a test once for IPv4 and once for IPv6, and n holds the
+// addresses of that family. moveVIP(from, to, address) moves the VIP with draining, and address is where the new owner reaches the old one.
+// countAlive counts the flows that still work.
 func TestFlowsSurviveAMove(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -30,7 +31,7 @@ func TestFlowsSurviveAMove(t *testing.T) {
 		if l.newOwner.forwardedPackets() < flowCount {
 			t.Errorf("the new owner forwarded %d packets: the flows did not go through it", l.newOwner.forwardedPackets())
 		}
-		if !l.clientResolvesTo(l.newOwner) {
+		if !l.clientResolvesTo(l.newOwner) { // looks at the client's ARP or neighbor cache
 			t.Error("the client went back to the old owner")
 		}
 		for _, f := range l.openFlows(4 * flowCount) {
@@ -62,7 +63,7 @@ func TestFlowsBreakWithoutDraining(t *testing.T) {
 		l.oldOwner.addVIP(n.vip)
 		oldFlows := l.openFlows(5)
 		l.newOwner.addVIP(n.vip)
-		l.newOwner.announce(n.vip)
+		l.newOwner.announce(n.vip) // by gratuitous ARP or a neighbor advertisement
 		l.oldOwner.removeVIP(n.vip)
 		if got := countAlive(oldFlows, time.Second); got != 0 {
 			t.Errorf("%d flows survived without draining", got)
@@ -106,8 +107,8 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	})
 }
 
-// If the VIP moves to another host and back, the two hosts forward to each other. A packet that belongs to no connection must not loop
-// between them for more than MaxHops.
+// If the VIP moves to another host and back, the two hosts forward to each other. A packet that belongs to no connection must not be
+// forwarded between them more than MaxHops times.
 func TestForwardingLoopEnds(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)

@@ -12,9 +12,12 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The lab has a client and two hosts on one LAN: the old and the new owner of a virtual IP address (VIP). After moveVIP, the new owner
-// forwards the packets of existing connections (flows) to the old owner, which is called draining. bothFamilies runs a test once for
+// The lab has a client and two hosts on one LAN: the old and the new owner of a virtual IP address (VIP). bothFamilies runs a test once for
 // IPv4 and once for IPv6.
+//   - openFlows(n) opens n connections (flows) from the client to the VIP. A flow's field server names the host that has accepted it. The
+//     new owner's name is "fresh".
+//   - moveVIP takes the old owner, the new owner, and the old owner's own address. After the move, the new owner forwards the packets of
+//     existing flows to the old owner, which is called draining.
 
 // moveClientBehindRouter replaces the lab's client with one behind a router. The router's link to the client has the given MTU, which
 // is smaller than the client and the hosts assume.
@@ -52,9 +55,9 @@ func (l *lab) moveClientBehindRouter(mtu int) {
 	l.client = client
 }
 
-// After the virtual IP address (VIP) has moved, the old owner still sends data on its existing connections. If a packet is too big,
-// the router sends the ICMP error to the VIP, which is now on the new owner (named "fresh"). The new owner must forward the error, or
-// else path MTU discovery fails and the download stalls.
+// After the VIP has moved, the old owner still sends data on its existing connections. If a packet is too big, the router sends the ICMP
+// error to the VIP, which is on the new owner. The new owner must forward the error, or else path MTU discovery fails and the download
+// stalls.
 func TestErrorMessagesReachTheOldOwner(t *testing.T) {
 	const mtu, size = 1280, 300_000
 	bothFamilies(t, func(t *testing.T, n network) {

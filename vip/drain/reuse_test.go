@@ -20,8 +20,9 @@ import (
 	"headgate/vip/drain"
 )
 
-// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. Each host forwards the packets of unknown
-// connections to the next host that may have them. Hosts are identified by their index, and host 0 owns the VIP at the start.
+// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. The hosts that may have connections form a ring,
+// and each of them forwards the packets of unknown connections to the next one. Hosts are identified by their index, and host 0 owns the
+// VIP at the start.
 //
 // The embedded lab is a LAN with a client. An edge is a gateway host with the Drainer under test, and its mustDo runs a function in the
 // host's network namespace. A flow is a TCP connection from the client to the VIP, and flow.server names the host that accepted it.
@@ -29,10 +30,10 @@ import (
 type hostRing struct {
 	*lab
 	hosts      []*edge
-	addresses  []netip.Addr
+	addresses  []netip.Addr // by host: its own address
 	owner      int
 	keepsVIP   []bool // by host: whether it keeps the VIP on its loopback for old connections
-	takeoverID uint32 // increases with each move
+	takeoverID uint32 // numbers the moves; the owner records its new connections under this number
 
 	previousOwner int
 	duringMove    func() // called during a move, while two hosts have the VIP
@@ -60,11 +61,13 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 func (r *hostRing) configureForwarding(host int) {
 	r.t.Helper()
 	var ring []int
-	// A host that is unsure about a packet may process it and also send the others a copy. That is safe only if all of them keep the VIP,
-	// because they would otherwise respond to the copy with a reset.
+	// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. With
+	// Copies, it processes the packet, and also sends a marked copy around the ring. That is safe only if all other hosts own or keep the VIP.
+	// Any other host would not recognize the mark, and would respond to the copy with a reset.
 	copiesAllowed := true
 	for i := range r.hosts {
 		ownsOrKeepsVIP := i == r.owner || r.keepsVIP[i]
+		// During a move, the previous owner does not keep the VIP yet, but it still has connections.
 		if ownsOrKeepsVIP || i == host || i == r.previousOwner {
 			ring = append(ring, i)
 			copiesAllowed = copiesAllowed && ownsOrKeepsVIP
@@ -137,8 +140,8 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	})
 }
 
-// The same must work if the other host runs an older release, which does not recognize copies and resets unknown connections. Here the
-// VIP moves from l.oldOwner (named "old") to l.newOwner (named "fresh"), which plays the older release, and back.
+// A reused client port must also work if the other host runs an older release, which does not recognize copies and resets unknown
+// connections. Here the VIP moves from l.oldOwner (named "old") to l.newOwner (named "fresh"), which plays the older release, and back.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -168,6 +171,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
+		// The owner must handle a whole new connection by itself, including its closing packets.
 		sent := l.oldOwner.forwardedPackets()
 		l.leaveTimeWait(0) // 0 picks any client port
 		if l.oldOwner.forwardedPackets() != sent {
@@ -211,8 +215,8 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	})
 }
 
-// After an upgrade, a new process may find VIPs on the loopback, but no rules that recognize copies. It must install these rules,
-// because the other hosts learn that it keeps the VIPs, and send it copies.
+// After an upgrade, a new process may find VIPs on the loopback, but no rules that recognize copies. It must install these rules, because
+// the other hosts learn that it keeps the VIPs, and then send it copies of packets. The test removes the rules, and restarts the Drainer.
 func TestCopiesToANewProcess(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		r := newRing(t, n, 2)
@@ -340,7 +344,8 @@ func TestATableOfAnEarlierVersion(t *testing.T) {
 	})
 }
 
-// writeOldFormatTable writes an nftables map from the VIP to only the old owner's address and the index of the interface that leads there.
+// writeOldFormatTable writes the nftables map of an older release. It maps the VIP to just two values: the old owner's address, and the
+// index of the interface that leads there.
 func writeOldFormatTable(n network, linkIndex int) error {
 	conn, err := nftables.New()
 	if err != nil {

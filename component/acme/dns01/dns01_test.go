@@ -57,6 +57,7 @@ func (f *fakeDNS) Add(_ context.Context, r Record) error {
 	return nil
 }
 
+// Remove deletes the record, unless the context has already ended. A test can then see whether the cleanup had a usable context.
 func (f *fakeDNS) Remove(ctx context.Context, r Record) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,7 +114,8 @@ func (f *fakeDNS) recordsFor(q dns.Question, address string) (texts []string, re
 	return texts, true
 }
 
-// aliasOf returns a name's CNAME target, or "". Wildcards apply only to names with a leading underscore; other names count as existing.
+// aliasOf returns a name's CNAME target, or "". As in real DNS, a wildcard does not apply to a name that exists. Here all names exist,
+// except those with a leading underscore, such as _acme-challenge.
 func (f *fakeDNS) aliasOf(name string) string {
 	if target := f.aliases[name]; target != "" || !strings.HasPrefix(name, "_") {
 		return target
@@ -142,7 +144,8 @@ func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 
 var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "shop.example.com"}, KeyAuthorization: "token.thumbprint"}
 
-// The Solver waits for the TXT record to reach the name servers. If it does not arrive in time, the order continues with a warning.
+// The Solver's method Present adds the TXT record, and Wait waits for it to reach the name servers. If the record does not arrive in time,
+// the order continues with a warning.
 func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	const always = 1 << 30 // more queries than any test sends
 	type delays = map[string]time.Duration
@@ -251,7 +254,8 @@ func TestPresentFails(t *testing.T) {
 	}
 }
 
-// A name and its wildcard share a TXT record, and wiki has a CNAME to that record. Only shop has a record of its own.
+// example.com and its wildcard have the same TXT record, and wiki has a CNAME to that record. Only shop has a record of its own.
+// slices.Compact therefore reduces the four record names to two.
 func TestOrdersThatShareARecord(t *testing.T) {
 	f := &fakeDNS{aliases: map[string]string{"_acme-challenge.wiki.example.com.": "_acme-challenge.example.com."}}
 	solver, _ := f.solver(config.ACMEDNS{})

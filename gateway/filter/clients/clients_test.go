@@ -14,10 +14,10 @@ import (
 )
 
 // TestPushedJSON checks the JSON that the proxy receives for the clients block of an EdgePolicy, which allows or denies client IPs and
-// countries. The networks are pushed separately, under a name that contains their ID.
-// blocktest.World is a fake cluster. Its method Pushed parses a block as part of the policy shop/p, and returns that JSON.
+// countries. blocktest.World is a fake cluster. Its method Pushed parses a block as part of the policy shop/p, and returns that JSON.
 func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
+	// The networks are pushed separately, as a list named "clients-ID". Build the same list here to learn its ID.
 	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
 	got := w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`)
 	wantAllow := fmt.Sprintf(`{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"}`, allowed.ID)
@@ -28,7 +28,7 @@ func TestPushedJSON(t *testing.T) {
 	filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
 }
 
-// Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestInvalidListsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`:                        "spec.clients: the block is empty",
@@ -36,7 +36,7 @@ func TestInvalidListsAreRejected(t *testing.T) {
 		`{deny: [DE, UK]}`:          `spec.clients.deny[1]: "UK" is not an address, a network or a country; write GB`,
 		`{deny: [de]}`:              "write DE",
 		`{deny: [ZZ]}`:              "a code of ISO 3166-1",
-		`{deny: [NO]}`:              "in quotes",
+		`{deny: [NO]}`:              "in quotes", // YAML reads Norway's unquoted code as false
 		`{deny: [10.0.0.0/33]}`:     "is not an address",
 		`{deny: [""]}`:              "is not an address",
 		`{allow: ["fe80::1%eth0"]}`: "is not an address",
@@ -50,7 +50,9 @@ func TestOnlyCountriesNeedTheGeoIPDatabase(t *testing.T) {
 	for text, wantErr := range map[string]bool{`{deny: [DE]}`: true, `{allow: [DE, 10.0.0.1]}`: true, `{deny: [10.0.0.1]}`: false} {
 		var w blocktest.World
 		env := w.Env()
+		// A reason in this field means that the host cannot look up countries.
 		env.NoCountriesReason = "there is no database"
+		// Read only parses the block. Resolve then checks the parsed filter against the environment.
 		unresolved := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver)
 		_, err := unresolved.Resolve(env)
 		if (err != nil) != wantErr {

@@ -8,8 +8,11 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// This test and the next one check the JSON that the proxy receives for each filter. The field Set holds {name, value} pairs from
-// annotations. An Edit is {action, name, value}, from Gateway API. "summary" lists the edits without their values, and "id" is their hash.
+// This test and the next one check the JSON that the proxy receives for each filter. A filter has two lists of changes:
+//   - The field Set holds {name, value} pairs from annotations.
+//   - The field Edits holds {action, name, value} triples from Gateway API. The action in this test is the constant Set.
+//
+// In the JSON, "summary" lists the edits without their values, and "id" is the hash of the edits.
 func TestPushedRequest(t *testing.T) {
 	f := Request{Set: [][2]string{{"A", "b"}}, Connection: "close", Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
 	filtertest.ExpectPushedJSON(t, filter.Encode(f),
@@ -38,7 +41,8 @@ func TestRoutesShareTheirEdits(t *testing.T) {
 	}
 }
 
-// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
+// filtertest.Hostile feeds injection attempts, built around the annotation's example value, to each annotation's parser. The parser may
+// accept only values that match the annotation's regular expression in grammars.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"custom-headers":          filtertest.Ref,  // name or namespace/name

@@ -39,8 +39,9 @@ func (installedPlugins) Plugin(name string) *snapshot.Plugin {
 	return nil
 }
 
-// newWorld returns a fake cluster in which a block of the policy shop/p is resolved. It has the two plugins, and the Secret "keys" with
-// the entry "main". It records problems in Problems, and the values that are pushed to the proxy separately from routes in Shared.
+// newWorld returns a fake cluster in which a block of the policy shop/p is resolved. It has the two plugins, and the Secret "keys" with the
+// entry "main". Resolving a block fills two of its fields. Problems gets the problems. Shared gets the named values that are pushed to the
+// proxy separately from the routes, such as a plugin's source.
 func newWorld() *blocktest.World {
 	return &blocktest.World{World: installedPlugins{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
 }
@@ -55,7 +56,8 @@ func TestPushedJSON(t *testing.T) {
 		`{"list":[{"policy":"shop/p","name":"free","optional":true,"hooks":["body"],"code":"plugin-code-","use":"plugin-use-"}]}`)
 }
 
-// If some of the values for the proxy are background tasks of plugins, WithTaskList inserts one more value that lists their names.
+// If some of the shared values are background tasks of plugins, WithTaskList inserts one more value, which lists the names of those tasks.
+// The list of values must stay sorted by name.
 func TestTaskListNamesTheTasks(t *testing.T) {
 	plain := []*model.Shared{{Name: "keys-1"}, {Name: settingsPrefix + "1"}}
 	if got := WithTaskList(plain); !slices.Equal(got, plain) {
@@ -69,8 +71,8 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 	filtertest.ExpectPushedJSON(t, filter.Encode(taskList.Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
 }
 
-// Each case expects the plugin's configuration as JSON, followed by the host, the target and the use of TLS for each URL.
-// For example, "api.test / true" is the host api.test with the path "/", over TLS.
+// In each case, want is the plugin's configuration as JSON. If the configuration has a URL, want continues with that URL's host, its
+// target, and whether it uses TLS. For example, "api.test / true" is the host api.test with the path "/", over TLS.
 func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 	for _, c := range []struct{ entryYAML, want string }{
 		{entryYAML: `{name: free}`, want: `{}`},
@@ -95,7 +97,7 @@ func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 			t.Fatalf("%s: %v", entryYAML, err)
 		}
 		entry := resolved[0].(Filter).List[0]
-		use := w.Shared[entry.SettingsName].(Use)
+		use := w.Shared[entry.SettingsName].(Use) // this policy's configuration for the plugin
 		got := string(use.Config)
 		for _, e := range use.Endpoints {
 			got += fmt.Sprint(" ", e.Host, " ", string(e.Target), " ", e.To.TLS != "")
@@ -103,9 +105,10 @@ func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 		if got != want || w.Shared[entry.CodeName].(Code).Source != "source" {
 			t.Errorf("%s: got %s, want %s", entryYAML, got, want)
 		}
+		// Both plugins have a body hook, so Fit must enable nginx's body filter phase for the route.
 		env := w.Env()
 		env.Route = &model.Route{}
-		_, _ = resolved[0].(Filter).Fit(env) // adapts the route to the plugin's body hook
+		_, _ = resolved[0].(Filter).Fit(env)
 		if !env.Route.Profile.BodyFilter {
 			t.Errorf("%s: the route lacks the phase for bodies", entryYAML)
 		}

@@ -28,7 +28,8 @@ func TestPushedJSON(t *testing.T) {
 			`"afterBytes":2048,"exempt":"clients-abc"}`)
 }
 
-// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
+// filtertest.Hostile feeds injection attempts, built around the annotation's example value, to each annotation's parser. The parser may
+// accept only values that match the annotation's regular expression in grammars.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"limit-allowlist":        filtertest.Networks,

@@ -47,11 +47,12 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 	for _, name := range []string{"p", "q", "r"} {
 		c.applyLoadBalancer(name, "", "loadBalancerClass: us")
 	}
-	c.applyLoadBalancer("s", "", "loadBalancerIP: 192.0.2.1")
+	c.applyLoadBalancer("s", "", "loadBalancerIP: 192.0.2.1") // a requested address takes priority, although s is the newest Service
 	c.expect("s .1:25, p .2:25, q .3:25", "r: no IPv4 address is free in pool lan")
 	c.apply("Service", "s", "", "spec: {type: ClusterIP}") // frees 192.0.2.1 for r
 	const all = "r .1:25, p .2:25, q .3:25"
 	c.expect(all)
+	// p requests something impossible. It keeps its address, and gets a problem.
 	for annotation, problem := range map[string]string{
 		"metallb.io/loadBalancerIPs: 192.0.2.3":     "belongs to Service a/q",
 		"headgate.io/loadBalancerIPs: 192.0.2.9":    "is in no pool",
@@ -62,6 +63,7 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 		c.applyLoadBalancer("p", annotation, "ipFamilies: [IPv4]")
 		c.expect(all, problem)
 	}
+	// Replace the pool. All three Services keep their addresses, and each gets a problem, until p asks for the new pool.
 	c.applyLoadBalancer("p", "", "")
 	c.options.Addresses.Pools = []ipam.Pool{pool("new", "192.0.2.64/30")}
 	c.restart()
@@ -88,6 +90,7 @@ func TestOtherControllers(t *testing.T) {
 		c.writeStatus(name, status)
 	}
 	c.applyLoadBalancer("ours", "", "loadBalancerClass: us")
+	// 192.0.2.1 is in the status of "theirs", and 192.0.2.2 belongs to the node, so "ours" gets 192.0.2.3.
 	c.expect("ours .3:25, adopted .7:25", "cloud: another controller", "k3s: another controller", "twin: another controller")
 	// From now on, headgate serves only Services that name its class.
 	c.options.Sources[0] = services.LoadBalancers{Class: "us"}
@@ -120,8 +123,8 @@ func TestServicesWithTheSameKeyShareAnAddress(t *testing.T) {
 	c.expect("t .1:53, u .1:53/udp")
 	c.applyLoadBalancer("v", key, "loadBalancerIP: 192.0.2.1, ports: [{port: 53}]")
 	c.expect("t .1:53, u .1:53/udp", "v: port 53/tcp of 192.0.2.1 belongs to Service a/t")
-	// v no longer asks for the shared address, and gets its own. u drops its key and asks for t's port. It keeps the address, but gets
-	// two problems, and only its free port is served.
+	// v stops asking for the shared address, and gets its own. u drops its sharing key, and asks for TCP port 53, which t has. u keeps the
+	// address, but only its port 54 is served. It gets one problem for the address, and one for port 53.
 	c.applyLoadBalancer("v", key, "ports: [{port: 53}]")
 	c.applyLoadBalancer("u", "", "ports: [{port: 53}, {port: 54}]")
 	c.expect("t .1:53, u .1:54, v .2:53", "u: 192.0.2.1 belongs to Service a/t", "u: tcp://192.0.2.1:53 belongs to Service a/t")
@@ -153,6 +156,8 @@ func TestPoolsOfMetalLB(t *testing.T) {
 	c.applyLoadBalancer("b/team", "", "")
 	c.applyLoadBalancer("stranger", "", "loadBalancerIP: 192.0.2.35")
 	c.apply("Service", "b/tier", "labels: {tier: x}", "spec: {type: LoadBalancer, ports: [{port: 25}]}")
+	// "plain" skips 192.0.2.0 because of avoidBuggyIPs. "team" gets the pool for its namespace's label, and "tier" gets the pool "first". The
+	// three problems are about the pool "bgp", the pool "twice", and the Service "stranger".
 	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all",
 		"stranger: pool team is not for namespace a")
 }
@@ -165,10 +170,12 @@ func TestDualStack(t *testing.T) {
 	c.applyLoadBalancer("p", "", both+"RequireDualStack")
 	c.applyLoadBalancer("q", "", both+"RequireDualStack")
 	c.applyLoadBalancer("r", "", both+"PreferDualStack")
+	// p takes the only IPv6 address. q requires one, so it gets no address at all. r only prefers one, so it gets just IPv4.
 	c.expect("p .1:25, r .2:25, p [2001:db8::1]:25", "q: no IPv6 address is free")
 }
 
-// The pool overlaps with the edge's own addresses. A Service may use free ports of a virtual IP, but never an edge host's own address.
+// The pool includes 192.0.2.1, which is a virtual IP address of the gateway, and 192.0.2.2, which is an edge host's own address. A Service
+// may use the free ports of the virtual IP address, but never the host's own address.
 func TestAddressesOfTheEdge(t *testing.T) {
 	c := newLAN(t)
 	c.options.VIPs = addresses("192.0.2.1")
@@ -184,8 +191,9 @@ func TestAddressesOfTheEdge(t *testing.T) {
 
 	// A Service is recreated while its old address is still configured on this host. It must get that address again.
 	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
-	c.builder.ForbidBackendAddresses(localAddresses, nil, nil) // replaces OwnAddresses; there are no API servers or other edge hosts
-	c.set("Service", "any", nil)                               // deletes the Service
+	// ForbidBackendAddresses takes this host's addresses, which replace OwnAddresses. The nil lists would be API servers and other edge hosts.
+	c.builder.ForbidBackendAddresses(localAddresses, nil, nil)
+	c.set("Service", "any", nil) // deletes the Service
 	c.settle()
 	c.applyLoadBalancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
@@ -194,6 +202,7 @@ func TestAddressesOfTheEdge(t *testing.T) {
 // Without a status to write to, addresses are chosen by hash. They must not depend on the order of creation, or change when the pool
 // grows.
 func TestAllocationByHashIsStable(t *testing.T) {
+	// clusterWith creates the named Services one at a time, with a pool of the given size.
 	clusterWith := func(prefixLength string, names ...string) *cluster {
 		c := newCluster(t, pool("lan", "192.0.2.0/"+prefixLength))
 		c.options.Addresses.WaitsForStatus, c.options.Addresses.ByHash = false, true
@@ -297,6 +306,7 @@ func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
 	}
 }
 
+// headgate also reads the annotations of Cilium's LB IPAM, in their current and their old form. Its own annotation takes priority.
 func TestAnAddressThatIsPinnedForCilium(t *testing.T) {
 	c := newLAN(t)
 	c.applyLoadBalancer("new", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "")

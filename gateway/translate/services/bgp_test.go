@@ -6,10 +6,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// headgate reads MetalLB's BGP objects from the namespace "metallb", and ignores those of tenants. This test adds the missing objects one
-// at a time. expect takes the served ports, followed by a fragment of each expected problem.
-// "web .8:25" means that the Service web is served on 192.0.2.8:25. expect returns the model, whose field BGPPeering is the BGP
-// configuration. apply takes a kind, a name, extra metadata and the body. expectPrinted compares a value, as fmt prints it, with a string.
+// These tests use a fake cluster c:
+//   - apply takes a kind, a name, extra metadata and the rest of the manifest. applyLoadBalancer creates a Service with port 25.
+//   - expect takes the served ports, followed by a fragment of each expected problem. "web .8:25" means that the Service web is served on
+//     192.0.2.8:25. expect returns the model, whose field BGPPeering is the BGP configuration.
+//   - expectPrinted compares a value, as fmt prints it, with a string.
+
+// headgate reads MetalLB's BGP objects from the namespace "metallb", and ignores those in the tenant's namespace "a". At first, the objects
+// refer to a Community, a BFDProfile and a Secret that do not exist. The test adds those one at a time.
 func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c := newCluster(t)
 	c.apply("IPAddressPool", "metallb/public", "", "spec: {addresses: [192.0.2.8/29], avoidBuggyIPs: true}")
@@ -18,6 +22,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.apply("BGPPeer", "a/tenant", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.9}")
 	c.apply("BGPAdvertisement", "a/tenant", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {communities: [inside, 'large:1:2:3'], localPref: 50, aggregationLength: 29}")
+	// Without its Community, the advertisement is unusable, so the pool is not advertised at all.
 	c.expectPrinted(c.expect("", "define the name in a Community", "no L2Advertisement or usable").BGPPeering.Empty(), "true")
 
 	c.apply("Community", "metallb/names", "", "spec: {communities: [{name: inside, value: '65535:65281'}]}")
@@ -77,8 +82,8 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		c.apply("BGPPeer", "metallb/tor", "", "spec: {myASN: 64512, peerASN: 64500, "+fields+"}")
 	}
 
-	// The values are the address, multihop, and whether the hold time is the default. An eBGP peer with an address and without BFD always
-	// gets multihop, because it may not be directly connected.
+	// The expected values are the peer's Address, Multihop and HoldTimeIsDefault. An eBGP peer with an address and without BFD always gets
+	// multihop, because it may not be directly connected.
 	for fields, want := range map[string]string{
 		"peerAddress: 169.254.77.1, ebgpMultiHop: true": "[169.254.77.1:179 true true]",
 		"peerAddress: 10.0.0.1, holdTime: 9s":           "[10.0.0.1:179 true false]",

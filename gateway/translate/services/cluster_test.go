@@ -24,9 +24,8 @@ type failer interface {
 	Fatalf(string, ...any)
 }
 
-// cluster is the test fixture. It fakes the API server and the status writer around a compose.Builder, which computes what headgate
-// serves.
-// An object is named "namespace/name", or just "name" in the namespace "a".
+// cluster is the test fixture. It wraps a compose.Builder, which computes what headgate serves, and fakes the API server and the status
+// writer. Its methods name an object as "namespace/name", or just as "name" if it is in the namespace "a".
 type cluster struct {
 	t       failer
 	options compose.Options
@@ -155,8 +154,9 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 	c.set("Service", name, &s)
 }
 
-// writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served.
-// It reports whether it wrote. The lease records which addresses the allocator has assigned to the Service, and which receive traffic.
+// writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served. It reports whether it
+// wrote. A lease is the allocation for one Service: Assigned has the addresses that the allocator has chosen, and Served has those that
+// receive traffic.
 func (c *cluster) writeAssignedAddresses(lease ipam.Lease) bool {
 	if fmt.Sprint(lease.Assigned) == fmt.Sprint(lease.Served) {
 		return false
@@ -186,8 +186,9 @@ func (c *cluster) settle() *compose.Result {
 	return nil
 }
 
-// expect checks the served ports and the problems after settling. In streams, "x .1:25" means that x is served on 192.0.2.1:25.
-// UDP ports end in "/udp", and ports without a backend in " refused". Each problem must contain the corresponding text.
+// expect settles the cluster, checks the served ports and the problems, and returns the model. In streams, "x .1:25" means that x is served
+// on 192.0.2.1:25. UDP ports end in "/udp", and ports without a backend end in " refused". Each problem, written as "NAME: MESSAGE", must
+// contain the corresponding text in problems.
 func (c *cluster) expect(streams string, problems ...string) *model.Model {
 	c.t.Helper()
 	r := c.settle()

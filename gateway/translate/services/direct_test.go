@@ -14,10 +14,11 @@ const localPolicy = "externalTrafficPolicy: Local"
 // smtp identifies the address and port of the Service x. applyLoadBalancer(name, annotations, spec) gives a Service port 25 by default.
 var smtp = forward.Key{Address: netip.MustParseAddrPort("192.0.2.1:25"), Transport: model.TCP}
 
-// newDirectLAN returns a cluster with two nodes and with direct server return (DSR) enabled. With DSR, the edge forwards packets
-// to the nodes unchanged, so pods see the client IP. The process that forwards them reports in a forward.Verdict whether DSR can work.
-// In expected strings, "x .1:25" means that Service x is served on 192.0.2.1:25. Any further arguments of c.expect are parts of the
-// expected problem messages. c.expectPrinted compares the printed form of a value with a string.
+// These tests use a fake cluster c. c.expect takes the served ports, followed by a part of each expected problem. "x .1:25" means that the
+// Service x is served on 192.0.2.1:25. c.expectPrinted compares the printed form of a value with a string.
+
+// newDirectLAN returns a cluster with two nodes and with direct server return (DSR) enabled. With DSR, the edge forwards packets to the
+// nodes unchanged, so pods see the client IP. The VIP process, which forwards them, reports in a forward.Verdict whether DSR can work.
 func newDirectLAN(t *testing.T) *cluster {
 	c := newLAN(t)
 	c.options.DirectReturn = true
@@ -29,13 +30,14 @@ func newDirectLAN(t *testing.T) *cluster {
 	return c
 }
 
-// DSR starts in two steps: a Ready verdict requests ipMode VIP for the address, and DSR is on once the Service's status has that mode.
-// That mode makes the nodes accept packets that are addressed to the load balancer's IP.
+// DSR needs ipMode VIP in the Service's status, which makes the nodes accept packets that are addressed to the load balancer's IP. So DSR
+// starts in two steps. First, a Ready verdict requests that mode for the address. DSR is on once the status has the mode.
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
 	c.applyLoadBalancer("x", "", localPolicy)
 	c.applyEndpointSlice("x", "x", "{port: 25}",
 		"{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
+	// expectAfterVerdict builds with the given verdict. It checks the addresses that must get ipMode VIP, and whether DSR is on.
 	expectAfterVerdict := func(verdict forward.Verdict, wantVIPModeAddresses string, wantDirect bool, problems ...string) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
@@ -53,7 +55,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	notKnownYet := forward.Verdict{}
 	expectAfterVerdict(notKnownYet, "[]", dsrOff)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
-	// The status now shows ipMode VIP, for the addresses in the field DirectReturn.
+	// The status gets ipMode VIP for the address.
 	c.writeStatus("x", snapshot.AddressStatus{
 		Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
 	})
@@ -71,7 +73,8 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
 	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
-	// The pods of a deleted Node stay in the EndpointSlice for a while. That must not end direct return for the other nodes.
+	// The pods of a deleted Node stay in the EndpointSlice for a while. That must not end DSR for the other nodes. It is a problem only if no
+	// other pod is left, or if an endpoint names no node at all.
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true}})
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.4], nodeName: deleted}")
 	c.expect("x .1:25")
@@ -120,7 +123,8 @@ func TestFailingNodesAreReported(t *testing.T) {
 	}
 }
 
-// Each case ends DSR for another reason. While the open DSR connections drain, new connections use NAT (masquerading).
+// Each case ends DSR for a different reason. While the open DSR connections drain, the ipMode stays VIP, and new connections use NAT
+// (masquerading). The case with the PROXY protocol does not drain.
 func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	for _, test := range []struct {
 		name, annotations, spec, obstacle string
@@ -149,6 +153,7 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 			if test.obstacle == "" {
 				expect("before the VIP process has answered", test.drains)
 			}
+			// InUse says that DSR connections may still be open.
 			c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {InUse: true, Obstacle: test.obstacle}})
 			expect("with open connections", test.drains)
 			c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Obstacle: test.obstacle}})
@@ -157,7 +162,8 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	}
 }
 
-// The Services x and z share an address. When z stops qualifying for DSR, x is reported to lose DSR too, unless x requests it explicitly.
+// The Services x and z share an address. When z stops qualifying for DSR, x loses DSR too, and gets a problem. That does not happen if x
+// requests DSR explicitly.
 func TestDirectReturnOnASharedAddress(t *testing.T) {
 	c := newDirectLAN(t)
 	const shared = "headgate.io/allow-shared-ip: k"

@@ -24,7 +24,7 @@ func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 // The tests in this file use a simulated cluster. newCluster takes its address pools, and newLAN has the pool 192.0.2.1-192.0.2.3.
 //   - applyLoadBalancer takes a name, annotations and spec fields. By default, a Service has port 25 and is in namespace a.
 //   - applyEndpointSlice takes the names of the slice and of its Service, the ports and the endpoints.
-//   - set stores an object, or deletes it if the object is nil.
+//   - apply takes a kind, a name, extra metadata and the rest of the manifest. set stores an object, or deletes it if the object is nil.
 //   - settle builds until the statuses stop changing. restart simulates a restart of the daemon with c.options.
 //   - expect settles, and returns the model. It takes the served ports, followed by a fragment of each expected problem. "x .1:53"
 //     means that x is served on 192.0.2.1:53 over TCP. UDP ports end in "/udp", and ports without a backend in " refused".
@@ -41,6 +41,7 @@ func TestUpstreams(t *testing.T) {
 	c.applyEndpointSlice("x4", "x", ports, "{addresses: [10.0.0.1]}, {addresses: [10.0.0.2], conditions: {ready: false}}")
 	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['fd00::1']}")
 	before := c.expect(streams)
+	// The endpoints use the target ports 1 (TCP) and 2 (UDP). 10.0.0.2 is missing because it is not ready.
 	c.expectPrinted(endpointsByUpstream(before),
 		"map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
 	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
@@ -48,6 +49,7 @@ func TestUpstreams(t *testing.T) {
 	c.expectPrinted(udp4.Check.Port, "1")
 	c.expectPrinted(udp4.ClientIP, "3h0m0s")
 
+	// With publishNotReadyAddresses, 10.0.0.2 appears. The only IPv6 endpoint would create a loop, so the IPv6 upstreams disappear.
 	c.applyLoadBalancer("x", "", spec+", publishNotReadyAddresses: true")
 	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['2001:db8::1']}") // the load balancer's own address
 	after := c.expect(streams, "leads back to the gateway")
@@ -60,6 +62,7 @@ func TestUpstreams(t *testing.T) {
 	c.expectPrinted(c.expect("").Upstreams.Slice(), "[]")
 }
 
+// With externalTrafficPolicy: Local, users expect their pods to see the client IP. The PROXY protocol provides that, but only for TCP.
 func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1"))
 	const local, proxied = "externalTrafficPolicy: Local", "headgate.io/proxy-protocol: v2"
@@ -92,9 +95,11 @@ func TestSourceRanges(t *testing.T) {
 // An invalid annotation makes the TCP port reject connections, unless there are earlier valid annotations to fall back to.
 func TestStreamAnnotations(t *testing.T) {
 	c := newLAN(t)
+	// The annotation has never been valid, so there is nothing to fall back to. SCTP is not supported, and is reported in every step.
 	const ports = "ports: [{port: 25}, {port: 25, protocol: UDP}, {port: 9, protocol: SCTP}]"
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	c.expect("x .1:25 refused, x .1:25/udp", `"v3" is not known`, "connections are refused", "SCTP")
+	// Apply valid annotations, and then the invalid one again. The valid annotations must stay in effect.
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: "+
 		"'true', headgate.io/access-log: 'true'", ports)
 	c.settle()
@@ -109,8 +114,8 @@ func TestStreamAnnotations(t *testing.T) {
 	c.expectPrinted(udp.KernelCanForward(), "true") // the annotations do not apply to UDP
 }
 
-// This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
-// The ConfigMaps are named n/tcp and n/udp, so "tcp 0.0.0.0:1" means that the ConfigMap tcp serves port 1 on all IPv4 addresses.
+// This tests the tcp-services and udp-services ConfigMaps, which map a port of the gateway to "namespace/service:port". They are named
+// n/tcp and n/udp here, so "tcp 0.0.0.0:1" means that the ConfigMap tcp serves port 1 on all IPv4 addresses.
 func TestPortMaps(t *testing.T) {
 	c := newCluster(t)
 	c.apply("Service", "db", "", "spec: {ports: [{name: sql, port: 5}, {name: dns, port: 6, protocol: UDP}]}")
@@ -124,6 +129,8 @@ func TestPortMaps(t *testing.T) {
 		s := c.expect("tcp 0.0.0.0:1, tcp [::]:1").Streams[0]
 		c.expectPrinted([]any{s.AcceptProxy, s.SendProxy}, want)
 	}
+	// Only the entry for port 1 is valid. Port 2 leads to a UDP port of the Service, so it refuses connections. The edge host needs port 22
+	// itself, nginx uses port 80, and "x" is not a number.
 	applyTCPServices("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
 	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)",
 		"serves http on port 80", `"x" is not a port`)
@@ -143,7 +150,8 @@ func TestPortMaps(t *testing.T) {
 	c.expect("udp 0.0.0.0:80/udp", "does not exist")
 }
 
-// A namespace is limited to one load balancer here, and to 256 ports with an access log. Namespace b must not be affected.
+// This test limits each namespace to one load balancer. A namespace may also have at most 256 ports with an access log. Namespace a exceeds
+// both limits with its Services p and q. The Service r in namespace b must not be affected.
 func TestPerNamespaceLimits(t *testing.T) {
 	c := newLAN(t)
 	c.options.Addresses.MaxObjectsPerNamespace = 1

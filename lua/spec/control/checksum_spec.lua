@@ -1,6 +1,6 @@
 -- Tests the checksum of nginx's stored configuration, which each update ("push") adjusts.
--- record(op, key, value) encodes one operation: B stores an object's body under its hash, P points a name at a hash,
--- R commits the revision, D deletes a pointer, and X drops a body.
+-- record(op, key, value) encodes one operation of a push. B stores an object's body under its hash. P sets a pointer, which maps a name
+-- such as "host/a" to a hash. R commits the revision, D deletes a pointer, and X drops a body.
 local apply = require "headgate.control.apply"
 local checksum = require "headgate.control.checksum"
 local fixture = require "spec.support.fixture"
@@ -15,7 +15,7 @@ local FIRST_PUSH = record("B", HASH_A, "1") .. record("P", "host/a", HASH_A) .. 
 describe("the checksum", function()
     local dict, meta -- fake shared dicts: `dict` holds the configuration, and `meta` holds facts about it, such as the revision
 
-    -- Apply the records, and return the resulting checksum.
+    -- Apply the records, and return the resulting checksum. The checksum is nil if it is unknown.
     local function push(records)
         local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
         if not applier:apply_records(records) then
@@ -40,8 +40,9 @@ describe("the checksum", function()
     end)
 
     it("stays up to date when a push fails halfway", function()
-        -- "?" is a malformed record. The first push is rolled back. The second has already set a pointer, so its changes stay.
+        -- "?" is a malformed record. This push has only stored a body when it fails, so it is rolled back.
         assert.equal(FIRST_CHECKSUM, push(record("B", HASH_B, "2") .. "?"))
+        -- This push has already set a pointer when it fails, so its changes stay.
         local sum = push(record("B", HASH_B, "2") .. record("P", "host/a", HASH_B) .. "?")
         assert.is_number(sum)
         assert.not_equal(FIRST_CHECKSUM, sum)

@@ -1,6 +1,6 @@
 -- Tests the loader of the state log, the file that records configuration updates ("pushes").
--- fixture.record(op, key, value) encodes one operation: B stores an object's body under its hash, P points a name at a hash,
--- R commits the revision, and X drops a body.
+-- fixture.record(op, key, value) encodes one operation of a push. B stores an object's body under its hash. P sets a pointer, which maps a
+-- name such as "host/a" to a hash. R commits the revision, and X drops a body.
 local fixture = require "spec.support.fixture"
 local statelog = require "headgate.control.statelog"
 
@@ -9,7 +9,7 @@ local HASH_1, HASH_2 = fixture.hash(1), fixture.hash(2)
 local MORE_BATCHES, LAST_BATCH = 0, 1 -- the flags of a batch; a push may consist of several batches
 local ENOENT, EACCES = 2, 13
 
--- Encode one batch. A log is the magic string "HGSTATE1", followed by batches.
+-- Encode one batch: the marker "HGB1", a header, a checksum and the payload. A log is the magic string "HGSTATE1", followed by batches.
 local function batch(flags, revision, payload)
     local revision_u64 = fixture.u32(0) .. fixture.u32(revision)
     local head = fixture.u32(flags) .. revision_u64 .. fixture.u32(#payload)
@@ -75,7 +75,7 @@ describe("statelog", function()
             byte = byte % 2 == 0 and byte + 1 or byte - 1 -- flip the lowest bit
             local corrupted = SECOND_PUSH:sub(1, at - 1) .. string.char(byte) .. SECOND_PUSH:sub(at + 1)
             local loaded = load_log("HGSTATE1" .. FIRST_PUSH .. corrupted)
-            -- The revision in the header of a batch is covered by the checksum, too.
+            -- The checksum also covers the header of a batch, so a flipped bit in the revision is detected too.
             assert.equal(5, loaded.revision)
         end
     end)

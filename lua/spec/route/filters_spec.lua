@@ -4,7 +4,8 @@ local request = require "headgate.pdk.request"
 
 --- Run a request through two fake filters, "a" and "b". route.steps holds the configuration of the filters that the route uses.
 -- A filter has hooks, which the runner calls at fixed points of a request. A hook returns true if it has responded itself.
--- { stop = "limit" } makes a filter do that in its limit hook. { early = true } lets it run during routing, without a log hook.
+-- With the configuration { stop = "limit" }, a fake filter does that in its limit hook.
+-- With { early = true }, it may run early: during routing, instead of in a later nginx phase. Its log hook is then not called.
 -- @treturn string the calls in order. "a.limit" is the limit hook of filter a, "forward" means that the request was passed to the backend,
 --   and "503" is a response from the runner itself. Reported errors appear with their text.
 local function run(route)
@@ -34,7 +35,8 @@ local function run(route)
         clients = { get = function() end }, -- the IP allow-lists by name; there are none
     }
     local r = { host = { name = "h" }, route = route, phase = phase }
-    -- begin() returns false if the filters cannot run at all. run_early() returns false if they must wait for a later nginx phase.
+    -- begin() returns false if the filters cannot run at all. run_early() returns true if it has run them during routing. Otherwise they
+    -- must wait for run(), which nginx would call in a later phase.
     if runner.begin(r) and not runner.run_early(r) then
         runner.run()
     end
@@ -67,6 +69,7 @@ describe("filters", function()
     end)
 
     it("fails closed if the IP allow-list is missing", function()
+        -- The route refers to the allow-list "gone", which phase.clients.get does not find.
         assert.equal("a.first a.limit 503 a.log", run({ steps = { a = {} }, clients = "gone" }))
     end)
 end)

@@ -9,9 +9,9 @@ local services = require "headgate.pdk.services"
 local stored_checks = require "headgate.route.stored_checks"
 
 describe("the checks of a route", function()
-    -- Run a route's access checks, and return their order as "<policy>.<filter>". The `owner` is the level at which a policy is attached:
-    -- 1 is the host's configuration, 2 is the Gateway, and the default is the route. "auth" is authentication by annotation or globalAuth.
-    -- For example, "config.b auth" means that the filter b has run for the policy "config", followed by the filter auth.
+    -- Run a route's access checks, and return their order as "<policy>.<filter>". For example, "config.b auth" means that the filter b has
+    -- run for the policy "config", followed by the filter auth. auth stands for authentication by an annotation or by the setting
+    -- globalAuth, so it has no policy.
     local function check_order(kind_of_route)
         local calls = {}
         local function fake_filter(name)
@@ -24,7 +24,8 @@ describe("the checks of a route", function()
             end
             return { name = name, hooks = { access = check } }
         end
-        -- `steps` has the configuration of each filter. The filters a and b are each used by two policies.
+        -- `steps` has the configuration of each filter. The filters a and b are each used by two policies. `owner` is the level at which a
+        -- policy is attached: 1 is the host's configuration, 2 is the Gateway, and the default is the route.
         local route = { made_by = { kind_of_route }, steps = {
             auth = {},
             a = { list = { { policy = "gateway", owner = 2 }, { policy = "route" } } },
@@ -39,6 +40,7 @@ describe("the checks of a route", function()
         assert.equal("config.b gateway.a gateway.b auth route.a", check_order("Ingress"))
     end)
 
+    -- Unlike an Ingress, an HTTPRoute cannot opt out of globalAuth.
     it("begin with globalAuth where the route cannot opt out of it", function()
         assert.equal("auth config.b gateway.a gateway.b route.a", check_order("HTTPRoute"))
     end)
@@ -66,7 +68,8 @@ describe("the permission to send a request on", function()
         assert.equal("backend copy error_page restart", permitted_purposes(access.PASSED))
     end)
 
-    -- The last argument is the destination: the errorBackend of headgate.yaml. It is "protected" if some route guards it with checks.
+    -- The last argument describes the Service that makes the error page. of_administrator means that it is the errorBackend of
+    -- headgate.yaml. protected means that some route guards that Service with checks.
     it("lets the administrator's Service make any error page, unless it is protected", function()
         local r = { step = { owner = access.CONFIGURATION } }
         assert.is_true(exit.permits(r, "error_page", { of_administrator = true }))
@@ -77,7 +80,7 @@ describe("the permission to send a request on", function()
     it("cannot be skipped by a filter that calls a server", function()
         run_filter({}) -- installs a fake ngx as a side effect
         local pdk = services.new({ ngx = _G.ngx, config = {}, send = error }) -- Really sending a request would fail the test.
-        local response, err = pdk.call({}, {})
+        local response, err = pdk.call({}, {}) -- the filter has not asked for a permit with r:permit()
         assert.is_nil(response)
         assert.matches("no permit", err)
     end)
@@ -105,7 +108,7 @@ describe("a stored check", function()
         dict:safe_set("setting/large", "hash")
         dict:safe_set("body/hash", '{"list":[{"rules":[{"claims":[["sub","ann"]]}]}]}')
         local route = { steps = { stored = {}, allow = { list = { { stored = name } } } } }
-        -- a route with filters is nested in `stepped`
+        -- resolve() replaces the reference with the stored check. It expects a route with filters in the field `stepped`.
         stored_checks.resolve({ dict = dict, decode = fixture.decode }, { stepped = route })
         claims.matcher(route.steps.allow.list[1].rules[1].claims, route) -- builds the sets that claims.needed_by() returns
         return route

@@ -1,4 +1,5 @@
--- From 128 bytes on, the proxy does not copy a path into a Lua string, but reads it in place through a "span" (fixture.text makes one).
+-- If a path has 128 bytes or more, the proxy does not copy it into a Lua string, but reads it in place through a "span". fixture.text makes
+-- a span from a string.
 -- These randomized tests check that a span is always routed like the equal string.
 -- The tables named `decoded` imitate a host as the daemon sends it, after JSON decoding. Paths refer to its routes by their position.
 local deny_prefixes = require "headgate.route.protection.deny_prefixes"
@@ -6,7 +7,7 @@ local fixture = require "spec.support.fixture"
 local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
 
-local random = require("spec.support.crowd").random()
+local random = require("spec.support.crowd").random() -- like math.random, but with a fixed seed
 
 local SOURCE = { "HTTPRoute", "shop", "web", "web", "80" } -- the kind, namespace and name of a route, and its Service and port
 -- Paths of one to three of these segments have lengths on both sides of 128 bytes.
@@ -47,8 +48,8 @@ local function random_ingress_host(with_regexes)
         decoded.exact, decoded.prefix, decoded.lengths = index.exact, index.prefix, index.lengths
         return router.build_host(decoded)
     end
-    -- On a host with regexes, the index of literal paths is stored in the field `elder`. Its list `under` holds the literal prefix of
-    -- each regex.
+    -- On a host with regexes, a regex may outrank a literal path. The index of such paths is stored in the field `elder`. Its list `under`
+    -- holds the literal prefix of each regex.
     decoded.elder = index
     decoded.regex = {}
     index.under = {}

@@ -26,13 +26,13 @@ describe("the previous version of a host in an old worker", function()
         assert.same({ nil, "no" }, { build_host({ bad = "no" }, "h", third) })
     end)
 
-    -- The names of connection pools, which show the protocol to the backend.
+    -- These are names of connection pools. A pool's name shows the protocol to the backend, and a cleartext HTTP route has no such name.
     local PLAIN = nil
     local HTTPS = "_https"
     local OTHER_HTTPS = "headgate_https_0123" -- with other TLS settings
-    -- `old` and `new` are the connection pools of the two route versions, and old_ips and new_ips their IP allow-lists.
-    -- `profile` belongs to the old version. This worker has the profile "known", but never the new version's profile.
-    -- The old route must not be used if it would send cleartext where TLS is now required, or if the allow-list differs.
+    -- In each case, `old` and `new` are the connection pools of the two route versions, and old_ips and new_ips are their IP allow-lists.
+    -- `profile` belongs to the old version. This worker has the profile "known", but it lacks the new version's profile.
+    -- The old route must not be used if it would send cleartext where the new route requires TLS, or if the allow-list differs.
     for name, case in pairs({
         ["only limits changed"] = { old = PLAIN, new = PLAIN, profile = "known", uses_old = true },
         ["it had the default profile"] = { old = PLAIN, new = PLAIN, uses_old = true },

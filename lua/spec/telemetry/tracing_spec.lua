@@ -65,11 +65,13 @@ describe("tracing", function()
 
     before_each(function()
         dict = fixture.dict()
-        vars = {}
+        vars = {} -- the nginx variables of the request
         now = 0
         random_value = 0.5
         age = 0 -- the request's duration in seconds
-        timers = nil -- no timer can start, as in an exiting worker, so each record is queued at once
+        -- If `timers` is a list, it collects the timer callbacks. While it is nil, no timer can start, as in an exiting worker, so the
+        -- tracer queues each record at once.
+        timers = nil
         dict:safe_add("dropped", 0)
         local function clock() return now end
         tracer = tracing.new({
@@ -95,8 +97,9 @@ describe("tracing", function()
         })
     end)
 
-    -- Run one request, and return why its trace was exported: "share" (random sampling), "parent", "error", "slow" or "none".
-    -- The reason is the third CR-separated field of the queued record.
+    -- Run one request with this response status, and return why its trace was exported: "share" (random sampling), "parent" (the client's
+    -- traceparent), "error", "slow" or "none".
+    -- The fields of a queued record are separated by "\r", and the reason is the third field.
     local function export_reason(status, namespace)
         -- A route's label has four lines: the host, namespace/name of the Ingress, the Service and its port.
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
@@ -116,7 +119,7 @@ describe("tracing", function()
         assert.same({ "error", "none", "error" }, { export_reason(500), export_reason(500), export_reason(500, "blog") })
         vars.http_traceparent = "00" .. IDS .. "01"
         assert.same({ "parent", "none" }, { export_reason(200), export_reason(200) })
-        now = 1
+        now = 1 -- the next second begins
         assert.equal("parent", export_reason(200))
         assert.equal(2, dict:get("dropped")) -- the two requests with the result "none"
     end)

@@ -248,12 +248,13 @@ func TestALongChainIsRefused(t *testing.T) {
 	}
 }
 
-func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
+func TestFailoverToTheSecondServerAndCancellation(t *testing.T) {
 	dead := startDNSServer(t)
 	refusing := startDNSServer(t)
 	good := startDNSServer(t, "a.test. 5 A 10.0.0.1")
 	dead.silent.Store(true)
 	refusing.configure(func(fake *fakeDNSServer) { fake.rcodesByName["a.test."] = dns.RcodeRefused })
+	// If the first server refuses the query, the second one must answer it.
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
 	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
@@ -289,6 +290,7 @@ func (mismatchingExchanger) exchange(_ context.Context, question *dns.Msg, _ net
 }
 
 func TestReplyForAnotherNameIsRejected(t *testing.T) {
+	// Nothing is sent to this address, because the fake exchanger replaces the network.
 	c := newClient(Config{Servers: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}})
 	c.transport = mismatchingExchanger{}
 	if got := c.lookup(t.Context(), "a.test"); !errors.Is(got.v4.err, errMismatchedReply) || len(got.v4.addresses) != 0 {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// For any file content, readResolvConf must either return an error, or valid servers with a timeout and attempt count within its limits.
+// For any file content, readResolvConf must either return an error or a usable configuration. A usable configuration has a list of valid
+// DNS servers, 1 to 5 attempts, and a timeout of 1 to 30 seconds.
 func FuzzResolvConf(f *testing.F) {
 	for _, text := range []string{
 		"nameserver 10.0.0.53\noptions timeout:3 attempts:4\n", "nameserver fe80::1%eth0\nnameserver not-an-address\n",

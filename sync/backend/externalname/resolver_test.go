@@ -23,6 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // up, measured from the start of the test. script.After advances the fake clock, and lets the resolver finish the work that is due.
 type fakeLookups = script.Script[string, lookupResult]
 
+// withAddresses returns a successful result for one IP family.
 func withAddresses(ttl time.Duration, addresses ...string) familyResult {
 	f := familyResult{ttl: ttl}
 	for _, a := range addresses {
@@ -150,7 +151,7 @@ func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
 		script.After(time.Minute)
 		expectResolutions(t, r, "a 10.0.0.1 fd00::1")
 		lookups.Set("a", failedLookup("again"))
-		script.After(1500 * time.Millisecond)
+		script.After(1500 * time.Millisecond) // the TTL of one second expires, and the lookup fails
 		lookupsBefore := len(lookups.Times("a"))
 		script.After(time.Second)
 		if got := len(lookups.Times("a")); got != lookupsBefore+1 {
@@ -231,6 +232,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 	})
 }
 
+// Names that are set before Run must be looked up. Run must return when its context ends, even while those lookups still hang.
 func TestWantBeforeRunAndRunEndsWithLookupsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lookups := script.New[string, lookupResult]()

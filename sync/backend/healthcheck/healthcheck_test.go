@@ -84,6 +84,7 @@ func expectDownPeers(t *testing.T, c *Checker, want string) {
 	}
 }
 
+// consumeChange reports whether the Checker has signalled a change of its verdicts, and clears the signal.
 func consumeChange(c *Checker) bool {
 	select {
 	case <-c.Changed():
@@ -140,7 +141,7 @@ func TestFallAndRise(t *testing.T) {
 		for len(fake.times("10.0.0.1:80")) < before+1 {
 			script.After(tickInterval)
 		}
-		script.After(2 * tickInterval)
+		script.After(2 * tickInterval) // lets the Checker process the result
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 		for len(fake.times("10.0.0.1:80")) < before+2 {
 			script.After(tickInterval)
@@ -172,6 +173,7 @@ func TestFallAndRise(t *testing.T) {
 	}
 }
 
+// Three failures in a row make an endpoint down. One success makes an unknown endpoint up, but an endpoint that is down needs two in a row.
 func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 	for _, c := range []struct {
 		results string // "." is a success, and "x" a failure
@@ -238,6 +240,7 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 	})
 }
 
+// "n/s/80#1" is a second upstream for the same Service port.
 func TestIdenticalChecksShareAProbe(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", errUnhealthy)
@@ -309,7 +312,7 @@ func TestEvenSpread(t *testing.T) {
 				}
 			}
 		}
-		for second := range minutes*60 - 1 {
+		for second := range minutes*60 - 1 { // leave out the last second
 			if got := bySecond[second]; got < 50 || got > 170 { // 100 per second, ± 5 standard deviations and the checks of one tick
 				t.Errorf("second %d: %d checks", second, got)
 			}
@@ -352,6 +355,7 @@ func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
 	})
 }
 
+// Run must return as soon as its context is cancelled, even while a check hangs.
 func TestShutdownWaitsForNoTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := newFakePeers()
@@ -420,19 +424,20 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
 	var s stallDetector
+	// A tick that comes slightly late, or a single skipped tick, is no stall.
 	for _, d := range []time.Duration{0, tickInterval, 2 * tickInterval, 2*tickInterval + time.Millisecond, 4 * tickInterval} {
 		if s.observe(at(d)) != 0 {
 			t.Errorf("nothing stalled at %s", d)
 		}
 	}
-	before := s.total // the sum of all stalls so far, which a check notes when it starts
+	totalAtCheckStart := s.total // a check notes the sum of all stalls so far when it starts
 	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
-	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) {
+	if !s.mayExplainTimeout(totalAtCheckStart, time.Second) || !s.mayExplainTimeout(totalAtCheckStart, 3*time.Second) {
 		t.Error("a stall of almost 1s must explain timeouts of 1s and 3s")
 	}
-	if s.mayExplainTimeout(before, 5*time.Second) {
+	if s.mayExplainTimeout(totalAtCheckStart, 5*time.Second) {
 		t.Error("a stall of almost 1s must not explain a timeout of 5s")
 	}
 	if s.mayExplainTimeout(s.total, time.Second) {
@@ -455,7 +460,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 					fake.set(a, rapid.SampledFrom([]error{nil, errUnhealthy}).Draw(r, a))
 				}
 				var wanted sorted.List[*compose.Check]
-				targets := map[string]bool{}
+				wantedPeers := map[string]bool{}
 				probes := map[string]bool{}
 				for _, id := range []string{"a", "b", "c"} {
 					if !rapid.Bool().Draw(r, id) {
@@ -467,7 +472,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 					for _, a := range addresses {
 						if rapid.Bool().Draw(r, "peer") {
 							peers = append(peers, a)
-							targets[id+" "+a] = true
+							wantedPeers[id+" "+a] = true
 							probes[a+settings.Interval.String()] = true // equal checks of one address share a probe
 						}
 					}
@@ -477,7 +482,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 				script.After(time.Duration(rapid.IntRange(1, 40_000).Draw(r, "ms")) * time.Millisecond)
 				verdicts := c.Verdicts()
 				for _, v := range verdicts {
-					if !v.Down || !targets[v.Upstream+" "+v.Address.String()] {
+					if !v.Down || !wantedPeers[v.Upstream+" "+v.Address.String()] {
 						r.Fatalf("a verdict for a peer that is not wanted: %+v", v)
 					}
 				}

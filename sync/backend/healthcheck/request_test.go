@@ -47,7 +47,7 @@ func startRawServer(t *testing.T, respond func(conn net.Conn)) (netip.AddrPort, 
 			}
 			select {
 			case requests <- head:
-			default:
+			default: // the test does not read the requests, so do not block
 			}
 			respond(conn)
 			_ = conn.Close()
@@ -268,6 +268,7 @@ func FuzzReadStatus(f *testing.F) {
 		if err != nil && status != 0 {
 			t.Errorf("status %d with %v", status, err)
 		}
+		// The buffered reader reads ahead, so allow two buffers beyond the limit.
 		if read := len(response) - source.Len(); read > maxHeaderBytes+2*readBufferBytes {
 			t.Errorf("%d bytes read", read)
 		}

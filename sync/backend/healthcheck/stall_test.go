@@ -26,7 +26,8 @@ import (
 // makes TestMain run a health checker or an HTTP server there, instead of the tests. A peer is one endpoint of an upstream.
 // The upstream ID "n/s/80" consists of a namespace, a Service and a port.
 
-// sensitiveCheck returns a health check that runs every 300 ms, and marks the endpoint as down after a single failure.
+// sensitiveCheck returns a health check that runs every 300 ms. One failure marks the endpoint as down (Fall), and one success as up
+// (Rise).
 func sensitiveCheck(address string) sorted.List[*compose.Check] {
 	return sorted.Of(upstreamCheck("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
@@ -71,7 +72,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	}
 	defer func() { _ = child.Wait() }()
 	defer func() { _ = child.Process.Kill() }()
-	lines := make(chan string, 1)
+	lines := make(chan string, 1) // the child's output
 	go func() {
 		defer close(lines)
 		for s := bufio.NewScanner(out); s.Scan(); {

@@ -21,8 +21,9 @@ func manyPeers(network, count int) []string {
 
 // The namespaces aaa and aab each have far more slow endpoints than the concurrency limit allows. The single endpoint of the namespace
 // shop must still be checked on time, although aaa checks the same endpoint.
-// These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port".
-// c.SetChecks replaces the set of health checks to run. fake answers them in place of the endpoints (peers), and records their times.
+//
+// These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port". c.SetChecks replaces the
+// set of health checks to run. fake answers the checks in place of the endpoints (peers), and records when each endpoint was checked.
 func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 	withRunningChecker(t, Config{Concurrency: 16}, func(c *Checker, fake fakePeers) {
 		fake.SetDelay(8 * time.Second) // every check takes this long
@@ -39,7 +40,8 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		if len(checkTimes) < 14 {
 			t.Errorf("the peer was asked %d times in five minutes, at %v", len(checkTimes), checkTimes)
 		}
-		// The total limit is twice Concurrency. Two busy namespaces get about a third of it each.
+		// Concurrency is the limit for one namespace, and the total limit is twice that, so 32. Each of the two busy namespaces gets about a
+		// third of the total, so at least 20 checks run at the peak.
 		if _, peak := fake.Running(); peak > 32 || peak < 20 {
 			t.Errorf("%d checks at once", peak)
 		}
@@ -64,7 +66,7 @@ func TestWaitingChecksAreForgotten(t *testing.T) {
 			t.Error("nothing is late")
 		}
 		c.SetChecks(sorted.List[*compose.Check]{}) // remove all checks
-		before := len(fake.AllTimes())
+		before := len(fake.AllTimes())             // the number of endpoints that have been checked so far
 		script.After(5 * time.Minute)
 		if after := len(fake.AllTimes()); after != before {
 			t.Errorf("%d peers were asked, and %d in the end", before, after)

@@ -71,13 +71,15 @@ func (p *fakeProvider) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw}))
 }
 
-// buildModel imitates the build of the routing model, which tells the Cache the providers to fetch and their servers' addresses. Every
-// hostname except refused.test resolves to 127.0.0.1.
+// buildModel imitates the daemon's build of the routing model. The model tells the Cache which providers to fetch, and the addresses of
+// their servers. ca is the PEM content of the ConfigMap "ca", and known lists the providers that the Cache already has. Every hostname
+// resolves to 127.0.0.1, except for refused.test, which gets no address.
 func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
 	m := &model.Model{}
 	upstreams := map[model.UpstreamID]*model.Upstream{}
 	for _, spec := range specs {
-		// World is a fake cluster in which a policy's references are resolved. Resolve publishes the provider in w.Shared.
+		// World is a fake cluster in which a policy's references are resolved. source.Resolve stores the provider in w.Shared, and returns its
+		// name there.
 		w := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
 		source := provider.Read(filter.NewBlock(w.Env().Claim.Meta, "spec"), spec)
 		resolve := func() (string, provider.Provider) {
@@ -95,6 +97,7 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 		name, p := resolve()
 		m.Shared = append(m.Shared, &model.Shared{Name: name, Value: p})
 		for _, s := range p.Fetch.Servers {
+			// The fake cluster names an upstream "HOST:PORT". A refused server has no upstream.
 			if _, port, found := strings.Cut(string(s.Upstream), ":"); found {
 				upstreams[s.Upstream] = &model.Upstream{ID: s.Upstream, Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:" + port)}}}
 			}
@@ -104,9 +107,9 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 	return m
 }
 
-// runCacheUntil runs a Cache and rebuilds the model after each change, like the daemon. It returns the first provider that satisfies
-// the condition. The Cache fetches the providers' metadata and keys, and persists them in file. ca is the PEM content of the ConfigMap
-// "ca", which a Spec trusts by setting CA: "ca".
+// runCacheUntil runs a Cache for the providers in specs, and rebuilds the model after each change, like the daemon. It returns the first
+// provider that satisfies the condition. The Cache fetches the providers' metadata and keys, and persists them in file. ca is the PEM
+// content of the ConfigMap "ca", which a Spec trusts by setting CA: "ca".
 func runCacheUntil(t *testing.T, file, ca string, condition func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
 	t.Helper()
 	cache := New(file, slog.New(slog.DiscardHandler))
@@ -133,7 +136,7 @@ func runCacheUntil(t *testing.T, file, ca string, condition func(*snapshot.Provi
 
 func fetchFinished(p *snapshot.Provider) bool { return !p.Pending() }
 func hasError(p *snapshot.Provider) bool      { return p.Err != "" }
-func newFile(t *testing.T) string             { return filepath.Join(t.TempDir(), "providers.json") }
+func newCacheFile(t *testing.T) string        { return filepath.Join(t.TempDir(), "providers.json") }
 
 func redirect(to string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, to, http.StatusFound) }
@@ -146,14 +149,15 @@ func respondWith(body string) http.HandlerFunc {
 	}
 }
 
-// The Cache follows the redirect, and records the final URL of the keys. It drops two entries of the discovery document: the unknown
-// authentication method "future", and the plain HTTP URL for UserInfo.
+// The provider s redirects the request for its keys to another server. The Cache must follow the redirect, and record the final URL of the
+// keys. It must drop two entries of the discovery document: the unknown authentication method "future", and the plain HTTP URL for
+// UserInfo.
 func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	t.Parallel()
 	other := startProvider(t, nil)
 	moved := strings.Replace(other.URL, "127.0.0.1", "example.com", 1) + "/keys"
 	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
-	p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
+	p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
 	want := snapshot.ProviderEndpoints{
 		JWKS: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"},
 		SupportsOfflineAccess: true,
@@ -186,7 +190,7 @@ func TestFailures(t *testing.T) {
 		"it closes the connection":                      {"/keys", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }},
 	} {
 		s := startProvider(t, map[string]http.HandlerFunc{c.path: c.handler})
-		p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"})
+		p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"})
 		if !strings.Contains(p.Err, want) || p.Keys != nil {
 			t.Errorf("got %+v, want %q", p, want)
 		}
@@ -200,7 +204,7 @@ func TestTheCertificateIsVerified(t *testing.T) {
 		"from an unknown authority": {Issuer: s.URL},
 		"is not for other.test":     {Issuer: strings.Replace(s.URL, "127.0.0.1", "other.test", 1), CA: "ca"},
 	} {
-		if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, spec); !strings.Contains(p.Err, want) {
+		if p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, spec); !strings.Contains(p.Err, want) {
 			t.Errorf("got %+v, want %q", p, want)
 		}
 	}
@@ -209,7 +213,7 @@ func TestTheCertificateIsVerified(t *testing.T) {
 func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 	t.Parallel()
 	s := startProvider(t, nil)
-	file := newFile(t)
+	file := newCacheFile(t)
 	spec := provider.Spec{Issuer: s.URL, CA: "ca"}
 	first := runCacheUntil(t, file, s.ca(), fetchFinished, spec)
 	s.down.Store(true)
@@ -226,7 +230,7 @@ func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	t.Parallel()
 	s := startProvider(t, nil)
-	file := newFile(t)
+	file := newCacheFile(t)
 	if err := os.WriteFile(file, []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +246,8 @@ func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	}
 }
 
-// Twenty providers never respond. Another one responds only once all twenty requests are in flight, and must still be fetched.
+// Twenty providers, at the paths /0 to /19, never respond. The provider at /late responds only once all twenty requests are in flight. Its
+// keys must still be fetched.
 func TestSlowProvidersDelayNoOther(t *testing.T) {
 	t.Parallel()
 	const slow = 20
@@ -264,7 +269,7 @@ func TestSlowProvidersDelayNoOther(t *testing.T) {
 	for path := range handlers {
 		specs = append(specs, provider.Spec{Issuer: "app", KeysURL: s.URL + path, CA: "ca"})
 	}
-	if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, specs...); p.Keys == nil {
+	if p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, specs...); p.Keys == nil {
 		t.Errorf("the first fetch that ended: %+v", p)
 	}
 }

@@ -21,18 +21,17 @@ import (
 type targetsByKey = map[reach.ProbeKey][]netip.AddrPort
 
 var (
-	key    = reach.ProbeKey{Node: "n1"}
-	pod    = netip.MustParseAddrPort("10.244.1.5:80")
-	silent = netip.MustParseAddrPort("10.244.1.6:80")
+	key    = reach.ProbeKey{Node: "n1"}               // the node that most tests probe
+	pod    = netip.MustParseAddrPort("10.244.1.5:80") // a target whose outcome the test chooses
+	silent = netip.MustParseAddrPort("10.244.1.6:80") // a target that always times out
 )
 
-// testProber is a Prober on a simulated network with a fake clock. Connections to pod end with outcome, and all others time out.
-// A Prober tests the network path to each node (key) in rounds, in which it connects to the node's target addresses. By default, a round
-// starts every 10 s, and a connection times out after 2 s.
+// testProber is a Prober on a simulated network with a fake clock. A Prober tests the network path to each node in rounds. In a round, it
+// connects to the node's target addresses, which Set defines. By default, a round starts every 10 s, and a connection times out after 2 s.
 type testProber struct {
 	*Prober
-	outcome           atomic.Value
-	attempts, changes atomic.Int64
+	outcome           atomic.Value // the result of connections to pod; all other connections time out
+	attempts, changes atomic.Int64 // the number of connection attempts, and of changes that the Prober has signalled
 }
 
 func withTestProber(t *testing.T, test func(*testing.T, *testProber)) {
@@ -74,19 +73,20 @@ func (tp *testProber) expectAfter(t *testing.T, d time.Duration, want string) {
 	}
 }
 
-// A node goes down after three failed rounds, and up after two successful ones. Such confirming rounds are one second apart.
+// A node's first round decides its first verdict. After that, a node goes down after three failed rounds, and up after two successful ones.
+// Such confirming rounds are one second apart.
 func TestRiseAndFall(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
 		prober.Set(targetsByKey{key: {pod}})
 		prober.expectAfter(t, 0, "up")
-		prober.Set(targetsByKey{key: {pod}})
+		prober.Set(targetsByKey{key: {pod}}) // setting the same targets again must not cause an extra round
 		prober.expectAfter(t, time.Minute, "up")
 		// There is one round at the start, and six in the minute. Only the first has changed the result.
 		if a, c := prober.attempts.Load(), prober.changes.Load(); a != 7 || c != 1 {
 			t.Errorf("a quiet minute: %d attempts and %d changes, want 7 and 1", a, c)
 		}
 		prober.outcome.Store(reach.ProbeUnreachable)
-		prober.Recheck(key, reach.ProbeKey{Node: "unknown"})
+		prober.Recheck(key, reach.ProbeKey{Node: "unknown"}) // starts a round at once, and ignores the unknown node
 		prober.expectAfter(t, time.Second, "up")
 		prober.expectAfter(t, time.Second, "down")
 		prober.outcome.Store(reach.ProbeReset) // a reset proves that the network path works
@@ -103,7 +103,8 @@ func TestOneAnswerIsEnough(t *testing.T) {
 		prober.expectAfter(t, time.Second, "unknown")
 		prober.expectAfter(t, time.Second, "down")
 		prober.Set(targetsByKey{key: {silent, pod}})
-		// Going up takes two rounds, confirmDelay apart. In each, the prober waits stragglerGrace for the silent target.
+		// Going up takes two rounds, confirmDelay apart. In each round, the prober waits stragglerGrace for the silent target after pod has
+		// responded.
 		prober.expectAfter(t, confirmDelay+2*stragglerGrace, "up")
 		prober.Set(targetsByKey{key: {silent}})
 		prober.expectAfter(t, time.Second, "up") // new targets do not reset the verdict
@@ -130,6 +131,7 @@ func TestThousandSilentNodes(t *testing.T) {
 		}
 		prober.Set(all)
 		prober.expectAfter(t, time.Second, "unknown")
+		// At most maxConcurrentRounds nodes are probed at a time, each at its three targets.
 		if n := prober.attempts.Load(); n != 3*maxConcurrentRounds {
 			t.Errorf("%d connections at a time", n)
 		}

@@ -17,7 +17,7 @@ import (
 
 var (
 	hostAddress    = netip.MustParseAddr("10.50.0.101")
-	serviceAddress = netip.MustParseAddr("10.50.0.150")
+	serviceAddress = netip.MustParseAddr("10.50.0.150") // the address (VIP) of a LoadBalancer Service
 )
 
 // responder returns the outcome of a simulated connection attempt.
@@ -34,17 +34,21 @@ func byPort(service, control reach.Outcome) responder {
 	}
 }
 
-// fakeCluster runs the Service prober against three simulated nodes, on a fake clock. The prober connects to a few pods of each
-// Service to find out whether a NetworkPolicy blocks this host. Its verdict is "open" if a pod accepts the connection, "blocked" if
-// the network drops or rejects it, and "silent" if connections time out for a reason that the prober cannot determine.
+// fakeCluster runs the Service prober against three simulated nodes, on a fake clock. The prober connects to a few pods of each Service to
+// find out whether a NetworkPolicy blocks this host. Its verdict is one of these:
+//   - "open": a pod accepts the connection.
+//   - "refusing": a pod resets the connection.
+//   - "full": a pod responds on the control port, but not on the Service's port.
+//   - "blocked": the network drops or rejects the connections.
+//   - "silent": connections time out, for a reason that the prober cannot determine.
 type fakeCluster struct {
-	*Services
-	probes reach.ServiceProbes // the prober's input
+	*Services                     // the prober under test
+	probes    reach.ServiceProbes // the prober's input
 
 	lock     sync.Mutex // guards the fields below
 	respond  responder
 	owned    []netip.Addr // load balancer addresses that this host currently holds
-	attempts int
+	attempts int          // the number of connection attempts
 }
 
 func withFakeCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
@@ -74,13 +78,14 @@ func (c *fakeCluster) connect(ctx context.Context, from netip.Addr, to netip.Add
 	if outcome == reach.ProbeTimedOut {
 		select {
 		case <-ctx.Done():
-			return inconclusive
+			return inconclusive // the outcome of a cancelled attempt
 		case <-time.After(timeout):
 		}
 	}
 	return outcome
 }
 
+// addresses returns the addresses of a network interface. The fake has only one, so it ignores the name.
 func (c *fakeCluster) addresses(string) []netip.Addr {
 	c.lock.Lock()
 	defer c.lock.Unlock()
@@ -171,8 +176,8 @@ func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
 	})
 }
 
-// If a NetworkPolicy allows only the Service's port, a pod with a full accept queue times out on both ports. That must not count as
-// blocked.
+// At first the pods accept connections, while the control port times out. So a NetworkPolicy allows only the Service's port. If a pod's
+// accept queue then fills up, both ports time out. That must not count as blocked.
 func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
@@ -274,7 +279,7 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 	})
 }
 
-// A burst of updates must make the prober call Paths only once.
+// The daemon calls Set after each sync run. A burst of such calls must make the prober call Paths only once.
 func TestManySyncRunsListThePathsOnce(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.setPaths(reach.ServicePath{Backend: backend(0)})

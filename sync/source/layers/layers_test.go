@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A Stack takes a snapshot of Kubernetes objects from a source, and passes it through layers, each of which may modify it (Over).
-// The source and the layers signal their changes through a Notifier. The Stack calls a layer's Track method when it has applied the layer
-// to a snapshot that will be served, but not for a preview.
+// A Stack takes a snapshot of Kubernetes objects from a source, and passes it through layers. Each layer may modify the snapshot in its
+// method Over. The source and the layers signal their changes through a Notifier. The Stack calls a layer's Track method when it has
+// applied the layer to a snapshot that will be served. It does not call Track for a preview.
 
 type fakeSource struct {
 	*Notifier
@@ -18,6 +18,7 @@ type fakeSource struct {
 	loading bool
 }
 
+// Snapshot returns the objects, and whether they are complete.
 func (f *fakeSource) Snapshot() (*snapshot.Snapshot, bool) { return f.current, !f.loading }
 
 // fakeLayer appends its text to a snapshot's list of faults. The tests use that list only as a trace: "ab" means that the layer "a"
@@ -49,8 +50,8 @@ func trace(s *snapshot.Snapshot) (all string) {
 	return all
 }
 
-// The test deliberately does not start Stack.Run. Snapshot must show a change even before its signal has been forwarded, because
-// `headgate status --wait` relies on that.
+// Stack.Run forwards the signals of the source and the layers, and this test deliberately does not start it. Snapshot must show a change
+// even before its signal has been forwarded, because `headgate status --wait` relies on that.
 func TestOnlyChangedLayersAreAppliedAgain(t *testing.T) {
 	stack, source, lower, upper := newFakes()
 	first, _ := stack.Snapshot()

@@ -173,6 +173,7 @@ func TestStickyCookie(t *testing.T) {
 			if fresh, _ := requestFromEach(p, newSessionClients(100)); len(fresh) != 5 {
 				t.Errorf("new clients: %v", fresh)
 			}
+			// Drain and then remove the peer of the first client.
 			first := backendNamed(t, backends, clients[0].lastBackend)
 			drainAndCheck(t, p, first, clients)
 			removeAndCheck(t, p, first, clients)
@@ -339,7 +340,8 @@ func TestStickyCookieKeepsOtherHeaders(t *testing.T) {
 	}
 }
 
-// A request with a malformed cookie is still served, and the cookie's content is never reflected in the response headers.
+// A request with a malformed cookie is still served, and the cookie's content is never reflected in the response headers. In persistent
+// mode, the client must get a new cookie.
 func TestStickyCookieWithMalformedValues(t *testing.T) {
 	t.Parallel()
 	backends := startBackends(t, 3)
@@ -461,7 +463,7 @@ func TestClientIPAffinity(t *testing.T) {
 	t.Parallel()
 	backends := startBackends(t, 5)
 	settings := defaultSettings()
-	settings.UseForwardedHeaders = true
+	settings.UseForwardedHeaders = true // take the client IP from X-Forwarded-For
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := startProxy(t, settings)
 	u := newUpstream(affinityUpstreamID, backends[:2]...)
@@ -496,11 +498,12 @@ func TestClientIPAffinity(t *testing.T) {
 	}
 	first := backendNamed(t, backends, clients[0].lastBackend)
 	drainAndCheck(t, p, first, clients)
-	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
+	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) }) // ends the draining
 	removeAndCheck(t, p, first, clients)
 }
 
-// A client may move to another peer after it has been idle for the timeout, but not earlier.
+// All clients are first bound to one peer, and then a second peer is added. A client may move to that peer after it has been idle for the
+// timeout, but not earlier.
 func TestClientIPAffinityExpires(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
@@ -564,7 +567,7 @@ func TestConsistentHash(t *testing.T) {
 			func(i int) testRequest { return testRequest{path: fmt.Sprintf("/?a=%d&user=%d", 1000-i, i)} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p.t = t
+			p.t = t // report the proxy's failures to this subtest
 			backendsByKey := func() map[int]string {
 				out := map[int]string{}
 				for i := range 120 {
@@ -675,7 +678,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	extra := startBackend(t, "x")
 	for i := range 60 {
 		peers := peersOf(backends)
-		if i%2 == 0 {
+		if i%2 == 0 { // every second push has the extra peer
 			peers = append(peers, model.Peer{Address: extra.address, Weight: 1})
 			slices.SortFunc(peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 		}
@@ -708,7 +711,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	fast := startBackend(t, "fast")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	release := make(chan struct{})
+	release := make(chan struct{}) // closed at the end of the test
 	slow := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
@@ -838,6 +841,6 @@ func TestInvalidHashIsReported(t *testing.T) {
 				}
 			}
 		}
-		return os.ErrNotExist
+		return os.ErrNotExist // any error makes eventually try again
 	})
 }

@@ -47,8 +47,9 @@ func (u *partialUpload) readResponse() *http.Response {
 	return res
 }
 
-// BodySpaceBytes limits the disk space for buffered request bodies, and each host may use only a share of it. Here two large uploads
-// fill the share of a.test, so a third gets 507. Requests that do not need that space still succeed, and finished uploads free it.
+// BodySpaceBytes limits the disk space for buffered request bodies, and one hostname may use only 80% of it. Here that is 2800 KiB. Two
+// uploads of 1000 KiB fit into the share of a.test, so a third gets 507. Requests that do not need that share still succeed, and finished
+// uploads free it.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -77,6 +78,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	if res := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n").readResponse(); res.StatusCode != 507 {
 		t.Errorf("a body of unknown length gets %d", res.StatusCode)
 	}
+	// A small body stays in memory, /may-stream passes its body on without storing it, and b.test has its own share.
 	for name, r := range map[string]testRequest{
 		"no body":        {host: "a.test", path: "/"},
 		"a small one":    {host: "a.test", path: "/", method: "POST", body: strings.NewReader(body[:60_000])},

@@ -22,7 +22,7 @@ func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 	settings := defaultSettings()
 	settings.ClientBodyTimeout = time.Second
 	p := startProxy(t, settings, grpc, unbuffered)
-	// The backend has no TLS configuration. Its upstream ID below has the form namespace/Service/port.
+	// The backend serves cleartext (nil is its TLS configuration). It echoes gRPC messages, and discards all other bodies.
 	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/grpc") {
 			serveGRPCEcho(w, r)

@@ -14,12 +14,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream.
-// requestFromEach sends one request from each client. It returns the number of requests per backend name, and the number of clients that
-// reached a different backend than with their previous request.
+// In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream, and
+// p.setUpstream replaces that upstream. newSessionClients(n) returns n clients that keep their cookies. requestFromEach sends one request
+// from each client. It returns the number of requests per backend name, and the number of clients that reached a different backend than
+// with their previous request.
 
-// twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. The weights of the
-// clusters add up to 100, so an empty greenShare sends all traffic to blue.
+// twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. Blue's weight is 100
+// minus green's weight, so an empty greenShare sends all traffic to blue.
 func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model.Upstream {
 	greenShare.Name = "green"
 	u := &model.Upstream{ID: testUpstreamID, Clusters: &model.Clusters{
@@ -67,7 +68,8 @@ func TestClustersShareRequests(t *testing.T) {
 	})
 }
 
-// A client in TestNetworks can select a cluster with a header, even a cluster with weight 0. An unknown or empty cluster gives 503.
+// A client in TestNetworks can select a cluster with a header, even a cluster with weight 0. If the selected cluster is unknown or has no
+// endpoints, the response is 503.
 func TestClusterHeader(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 1), startClusterPods(t, "green", 1)
@@ -75,6 +77,7 @@ func TestClusterHeader(t *testing.T) {
 	// want is the name of the backend that must respond, or the status code if the request must reach no backend.
 	expect := func(cluster, want string) {
 		t.Helper()
+		// The forged X-Forwarded-For matters only in the last part of the test.
 		header := map[string]string{model.ClusterHeader: cluster, "X-Forwarded-For": "192.0.2.1"}
 		response := p.send(testRequest{host: "a.test", path: "/", header: header})
 		got := fmt.Sprint(response.Status)
@@ -105,8 +108,8 @@ func TestClusterHeader(t *testing.T) {
 	expect("gren", "blue-0")
 }
 
-// All of blue's endpoints refuse connections or drop packets. Failing endpoints are not ejected and the retry budget is tiny, so each
-// request must fail over to green with its own retries.
+// Blue has 12 endpoints, which either all refuse connections or all drop packets. Each request must fail over to green with its own
+// retries. To enforce that, the test turns off the ejection of failing endpoints, and sets a tiny retry budget for the upstream.
 func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	t.Parallel()
 	green := startClusterPods(t, "green", 1)
@@ -118,6 +121,7 @@ func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	p := serveUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
 		r.Timeouts.Connect = 50 * time.Millisecond
 	})
+	// Green has weight 0 and is no standby, so it must not take over yet.
 	if got := p.get("a.test", "/").Status; got != 502 {
 		t.Errorf("the only other cluster has weight 0: status %d", got)
 	}
@@ -151,6 +155,7 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 3), startClusterPods(t, "green", 1)
 	p := startProxyWithUpstream(t, &model.Upstream{ID: testUpstreamID})
+	// Test both modes of sticky sessions, with and without Persistent.
 	for _, cookie := range []*model.Cookie{{Key: "secret"}, {Key: "secret", Persistent: true}} {
 		p.setUpstream(&model.Upstream{Peers: blue, Cookie: cookie})
 		clients := newSessionClients(20)

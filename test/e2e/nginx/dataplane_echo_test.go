@@ -17,6 +17,7 @@ func TestWorkerEchoesOnlyWhileItCanServe(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t, defaultSettings())
 	client := luapush.New(luapush.Config{Socket: p.layout.ControlSocket})
+	// open connects to a worker. It returns an error unless that worker sends its first reply.
 	open := func() (*luapush.Echo, error) {
 		conn, err := client.Echo(t.Context())
 		product.Must(t, err)

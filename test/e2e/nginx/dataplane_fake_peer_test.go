@@ -91,7 +91,7 @@ func (p *fakePeer) serve(conn net.Conn) {
 			return
 		}
 		if req.UserAgent() == "headgate-probe" {
-			return // ignore the proxy's own probes, which accept a closed connection
+			return // Do not count the proxy's own liveness probes. For a probe, a closed connection is a sign of life.
 		}
 		if p.connectionEpoch.Load() != epochAtAccept {
 			_ = conn.(*net.TCPConn).SetLinger(0) // makes the deferred Close send a TCP reset
@@ -124,7 +124,7 @@ func (p *fakePeer) handleRequest(conn net.Conn) bool {
 		}
 	}
 	switch behavior {
-	case peerResponds:
+	case peerResponds: // the response is written below
 	case peerHoldsRequests:
 		select {
 		case <-gate:
@@ -135,7 +135,7 @@ func (p *fakePeer) handleRequest(conn net.Conn) bool {
 		<-p.done
 		return false
 	case peerResets, peerResetsOnce:
-		p.behavior.CompareAndSwap(int32(peerResetsOnce), int32(peerResponds))
+		p.behavior.CompareAndSwap(int32(peerResetsOnce), int32(peerResponds)) // has no effect for peerResets
 		_ = conn.(*net.TCPConn).SetLinger(0)
 		return false
 	case peerTruncates:
@@ -245,7 +245,7 @@ func (p *testProxy) onWorker(workerPID int, do func()) {
 			continue
 		}
 		product.Must(p.t, syscall.Kill(pid, syscall.SIGSTOP))
-		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }() // resumes the worker after do has returned
 		// Until the worker has really stopped, the kernel may wake only this worker for a new connection, which would then hang.
 		p.eventually("the worker has stopped", func() error {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

@@ -35,6 +35,7 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 	for round := range 6 {
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(fmt.Sprintf("b%d.test", round)), newRoute(model.PathPrefix, "/", "d/b/80")))
 		var lastPart atomic.Int64
+		// Each round kills the workers during a later part of the push.
 		partCount := p.pushWithFault(int64(round), &lastPart, func() {
 			for _, pid := range p.workerPIDs() {
 				p.killedPIDs = append(p.killedPIDs, pid)
@@ -63,8 +64,9 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 	}
 }
 
-// pushWithFault pushes the model with one record per part, and runs fault concurrently with the part at index faultAt. It stops
-// silently at the first error. It stores the index of the last part that it sent in lastPart, and returns the number of parts.
+// pushWithFault pushes the model with one record per part. It runs fault concurrently with the part at the index faultAt, modulo the number
+// of parts. It stops silently at the first error. It stores the index of the last part that it sent in lastPart, and returns the number of
+// parts.
 func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault func()) int {
 	p.t.Helper()
 	p.revision++
@@ -89,6 +91,7 @@ func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault f
 func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
 	peer, bad := startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerResets)
+	// The upstream allows two requests at a time.
 	u := model.Upstream{
 		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
@@ -146,7 +149,7 @@ func TestClockJumps(t *testing.T) {
 	clock := useFakeWallClock(t)
 	peer := startFakePeer(t, peerHoldsRequests)
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peer), Limits: model.Limits{Requests: 3}}, nil)
-	sum := 0.0
+	previousSum := 0.0
 	for i, jump := range []time.Duration{24 * time.Hour, -48 * time.Hour, time.Hour} {
 		held := p.sendAsync(defaultRequest())
 		p.waitHeld(peer, 1)
@@ -161,6 +164,7 @@ func TestClockJumps(t *testing.T) {
 		peer.release()
 		expectStatuses(t, []<-chan asyncResult{held}, 200)
 		p.waitInFlight(0)
+		// Push as a different sender, which has to wait until the abandoned push has expired.
 		h := pushHeaders(p.revision, "*", "1/1")
 		h["X-Headgate-Pusher"] = "other"
 		p.eventually("a push from another daemon is accepted", func() error {
@@ -172,10 +176,10 @@ func TestClockJumps(t *testing.T) {
 		p.awaitRequestCount(i + 1)
 		durations := p.metrics()["headgate_proxy_request_duration_seconds"].GetMetric()[0].GetHistogram()
 		t.Log(jump, durations.GetSampleSum())
-		if got := durations.GetSampleSum(); got < sum {
-			t.Errorf("after a jump by %s all requests took %v s, before %v s", jump, got, sum)
+		if got := durations.GetSampleSum(); got < previousSum {
+			t.Errorf("after a jump by %s all requests took %v s, before %v s", jump, got, previousSum)
 		}
-		sum = durations.GetSampleSum()
+		previousSum = durations.GetSampleSum()
 	}
 }
 
@@ -237,16 +241,17 @@ func TestClockJumpsDoNotAffectAffinity(t *testing.T) {
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := startProxy(t, settings)
 	u := newUpstream(affinityUpstreamID, backends[:2]...)
-	u.ClientIP = time.Hour
+	u.ClientIP = time.Hour // enables affinity by client IP, with this idle timeout
 	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
-	clients := clientsWithIPs(60, "192.0.2.%d")
+	clients := clientsWithIPs(60, "192.0.2.%d") // each client sends its IP in X-Forwarded-For
 	requestFromEach(p, clients)
 	// Grow from two peers to five, so that a client which loses its binding is likely to move.
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour, 2 * time.Hour} {
 		clock.Jump(t, jump)
+		// requestFromEach sends one request from each client, and counts the clients that reach another peer than last time.
 		if _, moved := requestFromEach(p, clients); moved != 0 {
 			t.Errorf("a jump by %s moved %d of 60 clients", jump, moved)
 		}

@@ -29,7 +29,7 @@ func forgedProxyHeaders() map[string]string {
 	return forged
 }
 
-// The proxy removes these headers over both HTTP/1.1 and HTTP/2, unless the client is a trusted proxy.
+// The proxy removes the headers of forgedProxyHeaders over both HTTP/1.1 and HTTP/2, unless the client is a trusted proxy.
 func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 	t.Parallel()
 	trustLoopback := defaultSettings()

@@ -36,6 +36,7 @@ func TestGoldensPassNginxT(t *testing.T) {
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}
+			// No warning is allowed, except that this machine's limit of open files is too low.
 			if strings.Contains(string(out), "[warn]") && !strings.Contains(string(out), "open file resource limit") {
 				t.Errorf("%s", out)
 			}

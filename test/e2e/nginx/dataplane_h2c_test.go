@@ -43,8 +43,8 @@ func (c *tricklingConn) Write(b []byte) (n int, err error) {
 	return n + rest, err
 }
 
-// postOverH2C sends two POST requests over a new cleartext HTTP/2 (h2c) connection, and checks the body size and the client IP that
-// the backend saw. proxyHeader is an optional PROXY protocol header.
+// postOverH2C sends two POST requests over a new cleartext HTTP/2 (h2c) connection, and checks the body size and the client IP that the
+// backend saw. proxyHeader is a PROXY protocol header, or "" for none. The first bytesToTrickle bytes after it are sent one at a time.
 func (p *testProxy) postOverH2C(proxyHeader, wantClientIP string, bytesToTrickle, bodySize int) error {
 	h2c := httpclient.Client{Protocol: httpclient.HTTP2, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := p.dial(ctx, p.http)
@@ -95,13 +95,13 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		}
 		product.Must(t, all.Wait())
 	}
-	p.model.Listeners[0].HTTP2 = true
+	p.model.Listeners[0].HTTP2 = true // the cleartext listener
 	reload()
 	if got := p.get("a.test", "/"); got.Status != http.StatusOK || got.Proto != "HTTP/1.1" {
 		t.Errorf("%s %d", got.Proto, got.Status)
 	}
 	postOnManyConnections("", "127.0.0.1")
-	p.awaitRequestCount(1 + 2*connections) // the metrics must not count a preface as a request
+	p.awaitRequestCount(1 + 2*connections) // the GET, and two POSTs per connection; a preface must not count as a request
 
 	// Malformed HTTP/1.1 still gets 400, as does a preface in the middle of a connection.
 	for _, bad := range []string{
@@ -162,6 +162,7 @@ func (p *testProxy) firstResponseOverH2C(path string) string {
 		frame, err := framer.ReadFrame()
 		product.Must(p.t, err)
 		switch header := frame.Header(); {
+		// The loop sends a ping once the stream has ended, and the response to that ping ends the loop.
 		case header.Type == http2.FramePing:
 			return strings.Join(slices.Compact(frames), " ")
 		case header.StreamID == 0: // ignore frames about the whole connection, such as SETTINGS
@@ -198,7 +199,7 @@ func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
 			routeWithProfile("/grpc", "d/grpc/80", model.Profile{Protocol: model.ProtocolGRPC}), newRoute(model.PathPrefix, "/", "d/web/80"),
 		)},
 	})
-	p.model.Listeners[0].HTTP2 = true
+	p.model.Listeners[0].HTTP2 = true // the cleartext listener
 	oldWorkers := p.workerPIDs()
 	p.reload()
 	p.awaitWorkersExit(oldWorkers)

@@ -64,7 +64,7 @@ func (p *testProxy) sendRawHTTP1(path string, headers []hpack.HeaderField) strin
 	return body
 }
 
-// sendRawHTTP2 is like sendRawHTTP1, but uses HTTP/2 frames, in which a header value can contain any byte.
+// sendRawHTTP2 is like sendRawHTTP1, but uses HTTP/2 frames, in which a header value can contain any byte. headers[0] must be the host.
 func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body string) {
 	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true})
 	product.Must(p.t, err)
@@ -101,8 +101,8 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 }
 
 // On an ordinary route, Lua joins the headers for the backend into one string, which could allow header injection. On a route that
-// overrides the Host, nginx writes each header separately. For random client input, both routes must give the backend the same
-// headers.
+// overrides the Host, nginx writes each header separately, so that route serves as the reference. For random client input, both routes must
+// give the backend the same headers.
 func TestJoinedHeaders(t *testing.T) {
 	t.Parallel()
 	referenceRoute := newRoute(model.PathPrefix, "/apart", "d/a/80")

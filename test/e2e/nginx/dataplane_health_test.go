@@ -9,16 +9,18 @@ import (
 	"headgate/gateway/model"
 )
 
-// In these tests, serveUpstream starts nginx with two workers, and routes a.test to an upstream of fake peers (backend endpoints). Its
-// last argument could edit the route. By default, the route retries a reset connection on another peer, so the client still gets 200.
-// p.onWorker(pid, f) pauses the other worker while f runs, and p.peerReport() returns the proxy's view of the peers.
-// In model.Ejection, Base is the duration of a peer's first ejection.
+// In these tests, a peer is an endpoint of a backend. The proxy ejects a failing peer, which means that it sends no requests there for a
+// while.
+//   - serveUpstream starts nginx with two workers, and routes a.test to an upstream. Its last argument is nil for the default route, which
+//     retries a reset connection on another peer. The client then still gets 200.
+//   - p.onWorker(pid, f) pauses the other worker while f runs.
+//   - p.peerReport() returns the proxy's view of the peers. Its field Panic is set if the balancer ignores the ejections.
+//   - In model.Ejection, Failures is the number of consecutive failures that eject a peer, and Base is the duration of the first ejection.
 
 // defaultRequest returns a GET request for http://a.test/.
 func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"} }
 
-// The proxy ejects a peer (a backend endpoint) after three consecutive failures, which means that it stops sending requests there for
-// a while. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
+// By default, three consecutive failures eject a peer. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
 func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	t.Parallel()
 	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
@@ -41,7 +43,8 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 			}
 		}
 	})
-	const tries = 1 + 3 // the first failure is on a reused connection, so it does not count
+	// The first failure is on a reused connection, which the peer may just have closed as idle, so it does not count. Three more eject it.
+	const tries = 1 + 3
 	if n := bad.requests.Load(); n != tries {
 		t.Fatalf("the bad peer got %d requests, want %d", n, tries)
 	}

@@ -68,7 +68,7 @@ func (p *testProxy) sendOverHTTP3(transport http.RoundTripper, r testRequest) ht
 func TestHTTP3(t *testing.T) {
 	t.Parallel()
 	secure := newHost("a.test", newRoute(model.PathPrefix, "/a", "d/a/80"))
-	secure.HSTS, secure.TLS, secure.Certificate = true, true, "d/a"
+	secure.HSTS, secure.TLS, secure.Certificate = true, true, "d/a" // the certificate with this ID is pushed below
 	settings := defaultSettings()
 	settings.RequestMetrics = true
 	p := startHTTP3Proxy(t, settings, secure)
@@ -265,8 +265,8 @@ func checkNotPollingUDP(pid int) error {
 func TestHTTP3IsOmittedIfUnsupported(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	p.layout.HTTP3 = false // pretend that the installed nginx lacks HTTP/3
-	p.model.Listeners[1].HTTP3 = true
+	p.layout.HTTP3 = false            // pretend that the installed nginx lacks HTTP/3
+	p.model.Listeners[1].HTTP3 = true // the HTTPS listener
 	if c := p.reload(); strings.Contains(strings.Join(c.Listeners, " "), "http3") {
 		t.Errorf("listeners: %q", c.Listeners)
 	}

@@ -15,11 +15,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// traceAbortLogger is Lua code that logs every trace that LuaJIT aborts, as "<start of the trace> <reason> at <location>". Its two
-// format arguments are the path of LuaJIT's vmdef.lua, which names the reasons, and the path of the log.
 // A trace is a frequently executed ("hot") path through the code, which LuaJIT records and compiles to machine code.
+
+// traceAbortLogger is Lua code that logs every trace that LuaJIT aborts, as "<start of the trace> <reason> at <location>". Its two format
+// arguments are the path of LuaJIT's vmdef.lua, which names the reasons, and the path of the log.
 //
-// It ignores traces that start in timers. Timers are not part of a request, and only become hot by accident, because unrelated
+// The logger ignores traces that start in timers. Timers are not part of a request, and only become hot by accident, because unrelated
 // functions share LuaJIT's hotness counters.
 //
 // The callback must not call any Lua function that may be compiled, such as ngx.get_phase. If that function's trace exited while a new
@@ -77,8 +78,9 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	harmfulAbort := regexp.MustCompile(
 		`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
 	hosts := []string{"a.test", "b.test"}
-	const pluginsRound, httpRoutesRound = 1, 3 // the rounds in which the requests start to cover these features
-	for round := range 6 {                     // restart nginx several times, because the compiled traces differ on each start
+	// From pluginsRound on, the requests also cover Lua plugins. From httpRoutesRound on, they go to Gateway API routes instead.
+	const pluginsRound, httpRoutesRound = 1, 3
+	for round := range 6 { // restart nginx several times, because the compiled traces differ on each start
 		p.kill()
 		if round == httpRoutesRound {
 			hosts = p.addHTTPRoutes()
@@ -133,6 +135,7 @@ func (p *testProxy) addPlugins() (hosts []string) {
 func (p *testProxy) addHTTPRoutes() []string {
 	id := model.NewListenerID("Gateway", "d", "edge", "http")
 	p.model.Gateways = &model.Gateways{
+		// The HTTP port has one Gateway listener, which takes every hostname ("").
 		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
 		Listeners: []*model.PortListener{{ID: id}},
 	}
@@ -154,7 +157,7 @@ func (p *testProxy) addHTTPRoutes() []string {
 		host("weights.test", rule("/", nil, 1), rule("/", nil, 2)),
 		host("when.test", rule("/b", &model.Conditions{Method: "GET", Headers: q}, 0), rule("/b", &model.Conditions{Query: q}, 0)))
 	p.writeConf()
-	return []string{"any.test", "prefix.test", "weights.test", "when.test"}
+	return []string{"any.test", "prefix.test", "weights.test", "when.test"} // any.test matches model.AnyHost
 }
 
 // sendRequests sends n requests over one keep-alive connection, rotating through the hosts. A third of them have a long path.

@@ -17,6 +17,7 @@ import (
 // serveUpstream starts nginx with one route to the given upstream. p.onWorker(pid, f) pauses the other worker while f runs, so that the
 // chosen worker handles all requests. peer.release() responds only to the requests that the peer holds at that moment.
 // A test that kills a worker adds it to p.killedPIDs, so that nginx's alert about it does not fail the test.
+// In model.Limits, PeerRequests is the limit for one peer, and Requests is the limit for the whole upstream.
 
 // waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
 func (p *testProxy) waitInFlight(n int) {
@@ -299,6 +300,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	p.waitInFlight(0)
 	waitQueued(0)
 
+	// Check the limit again, once nginx has replaced the killed worker.
 	peer.setBehavior(peerHoldsRequests)
 	p.waitHeld(peer, 0)
 	peer.maxInFlight.Store(0)

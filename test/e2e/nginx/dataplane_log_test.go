@@ -170,12 +170,13 @@ func TestCombinedAccessLog(t *testing.T) {
 	lines := p.awaitLogLines(11)
 	b, err := os.ReadFile(builtinLog)
 	product.Must(t, err)
-	for _, native := range strings.Split(strings.TrimSpace(string(b)), "\n") {
-		native = strings.ReplaceAll(native, "?token=s3cret", "")
-		native = strings.ReplaceAll(native, `"password=s3cret"`, `"-"`)
-		native = strings.ReplaceAll(native, `"" "-"`, `"-" "-"`) // headgate logs an empty Referer like a missing one
-		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, native+" ") }) {
-			t.Errorf("the built-in format gives %s, but none of these lines starts with that:\n%s", native, strings.Join(lines, "\n"))
+	// Apply the intended differences to each built-in line before comparing it.
+	for _, builtinLine := range strings.Split(strings.TrimSpace(string(b)), "\n") {
+		builtinLine = strings.ReplaceAll(builtinLine, "?token=s3cret", "")
+		builtinLine = strings.ReplaceAll(builtinLine, `"password=s3cret"`, `"-"`)
+		builtinLine = strings.ReplaceAll(builtinLine, `"" "-"`, `"-" "-"`) // headgate logs an empty Referer like a missing one
+		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, builtinLine+" ") }) {
+			t.Errorf("the built-in format gives %s, but none of these lines starts with that:\n%s", builtinLine, strings.Join(lines, "\n"))
 		}
 	}
 }

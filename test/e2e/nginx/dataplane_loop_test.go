@@ -68,6 +68,7 @@ func TestForwardingLoopEndsWith508(t *testing.T) {
 func TestChainedGatewaysAppendToCDNLoop(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	// Mark the upstream as possibly outside the cluster, which enables the loop detection.
 	for u := range p.model.Upstreams.All() {
 		outside := *u
 		outside.Outside = true

@@ -50,6 +50,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 	p := startProxyIn(t, edge, settings)
 	route := newRoute(model.PathPrefix, "/", testUpstreamID)
 	p.model.Hosts = []*model.Host{newHost("a.test", route)}
+	// Serve both backends as the upstream testUpstreamID. setUpstream also pushes the route to nginx.
 	p.setUpstream(&model.Upstream{Peers: peers})
 	const clients, requestsPerClient = 8, 50
 	setFault := func(f netns.Fault) {
@@ -62,7 +63,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 		all.Go(func() {
 			for range requestsPerClient {
 				ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-				got, err := p.trySend(ctx, defaultRequest())
+				got, err := p.trySend(ctx, defaultRequest()) // GET http://a.test/
 				cancel()
 				if err != nil || got.Status != 200 || len(got.Body) != len(body) {
 					t.Errorf("%d, %d bytes, %v", got.Status, len(got.Body), err)
@@ -72,8 +73,8 @@ func TestPacketLoss_Integration(t *testing.T) {
 	}
 	all.Wait()
 	// Wait until the metrics have counted all requests. They must be in a single series, which means that all had the same status.
-	families := p.awaitRequestCount(clients * requestsPerClient)
-	if got := valuesByLabels(families[requestsTotalMetric]); len(got) != 1 {
+	metricsByName := p.awaitRequestCount(clients * requestsPerClient)
+	if got := valuesByLabels(metricsByName[requestsTotalMetric]); len(got) != 1 {
 		t.Errorf("counted %v", got)
 	}
 	if got := p.peerReport().ejected(); got != 0 {
@@ -89,7 +90,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 	if got := p.send(defaultRequest()); got.Status != 504 && got.Status != 502 {
 		t.Errorf("with the cable cut: %d", got.Status)
 	}
-	setFault(netns.Fault{})
+	setFault(netns.Fault{}) // repair the link
 	p.eventually("requests succeed again", func() error {
 		if got := p.send(defaultRequest()); got.Status != 200 {
 			return fmt.Errorf("%d", got.Status)
@@ -97,14 +98,14 @@ func TestPacketLoss_Integration(t *testing.T) {
 		return nil
 	})
 	p.eventually("the time-out is counted", func() error {
-		families = p.metrics()
+		metricsByName = p.metrics()
 		failed := 0.0
-		for series, n := range valuesByLabels(families[requestsTotalMetric]) {
+		for series, n := range valuesByLabels(metricsByName[requestsTotalMetric]) {
 			if strings.Contains(series, "status=50") { // matches both 502 and 504
 				failed += n
 			}
 		}
-		if retries := sumOfValues(families["headgate_proxy_retries_total"]); failed < 1 || retries < 1 {
+		if retries := sumOfValues(metricsByName["headgate_proxy_retries_total"]); failed < 1 || retries < 1 {
 			return fmt.Errorf("%v failed, %v retries", failed, retries)
 		}
 		return nil

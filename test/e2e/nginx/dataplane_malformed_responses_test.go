@@ -185,7 +185,8 @@ func TestMalformedBackendResponses(t *testing.T) {
 	settings.RequestMetrics = true
 	p := startProxy(t, settings)
 	cases := malformedCases()
-	if !strings.HasPrefix(installedNginx(t).Version, "1.22.") { // nginx 1.23 and later reject a response with both headers
+	// nginx 1.23 and later reject a response that has both Content-Length and Transfer-Encoding.
+	if !strings.HasPrefix(installedNginx(t).Version, "1.22.") {
 		both := cases["length and chunks at once"]
 		both.wantResponses = "502 , 502 "
 		both.wantCounts = map[int]int{502: 2}
@@ -199,7 +200,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
 		peersByCase[name] = startRawPeer(t, c.handler)
 		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		withLongTimeouts(1)(route) // one try, so no retries
+		withLongTimeouts(1)(route) // gives the route long timeouts and one try, so no retries
 		if c.wantLog == "upstream timed out" {
 			route.Timeouts.Read = time.Second
 		}
@@ -302,8 +303,9 @@ func unframedResponses(t *testing.T) map[string]string {
 	return texts
 }
 
-// In strict mode, the proxy replaces an unframed response with 502 and closes the connection. If nginx can no longer send headers, it
-// only closes the connection. The 502 is counted, and the error log names the peer. Unusual but well-framed responses still pass.
+// In strict mode (StrictAnswers), the proxy replaces an unframed response with 502 and closes the connection. If nginx cannot send headers
+// any more, it only closes the connection. The 502 is counted, and the error log names the peer. Unusual but well-framed responses still
+// pass.
 func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -358,7 +360,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 				}
 			case !isSingleResponse || !isComplete502Page:
 				t.Errorf("the client read %q, want 502 and the end of the connection", got)
-			default:
+			default: // the client has received the expected 502
 				p.eventually("it is counted", func() error {
 					if n := count502s(); n != 1 {
 						return fmt.Errorf("%v", n)
@@ -421,7 +423,7 @@ func TestLateContinue(t *testing.T) {
 			}
 			p := serveUpstream(t, &model.Upstream{Peers: []model.Peer{startRawPeer(t, late)}}, func(r *model.Route) {
 				withLongTimeouts(1)(r)
-				r.Timeouts.Read = 2 * time.Second // only the timeout may tell nginx that such a response has ended
+				r.Timeouts.Read = 2 * time.Second // nginx may not find the end of such a response, and then waits for this timeout
 			})
 			for range 4 {
 				got := p.send(testRequest{
@@ -449,7 +451,7 @@ func TestManyPeersThatRefuse(t *testing.T) {
 		loopback := netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)})
 		u.Peers = append(u.Peers, model.Peer{Address: netip.AddrPortFrom(loopback, closedPort), Weight: 1})
 	}
-	p := serveUpstream(t, u, withShortTimeouts(3))
+	p := serveUpstream(t, u, withShortTimeouts(3)) // the route has short timeouts and three tries
 	const requests = 5
 	for range requests {
 		if got := p.send(defaultRequest()); got.Status != 502 {

@@ -57,10 +57,10 @@ func (p *testProxy) metricsText() string {
 	w := proxymetrics.NewWriter(&text)
 	report.Expand(w)
 	w.Flush()
-	return text.String() + string(report.Text)
+	return text.String() + string(report.Text) // report.Text is the part of the report that is already in the Prometheus format
 }
 
-// metrics returns the proxy's metrics, parsed.
+// metrics returns the proxy's parsed metrics by name. Prometheus calls all series of one name a family.
 func (p *testProxy) metrics() map[string]*dto.MetricFamily {
 	p.t.Helper()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
@@ -129,7 +129,7 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	send(3, testRequest{host: "a.test", path: "/x"})
-	for range 2 {
+	for range 2 { // each request needs its own body reader
 		send(1, testRequest{host: "a.test", path: "/y", method: http.MethodPost, body: strings.NewReader(strings.Repeat("b", 5000)), tls: true})
 	}
 	send(1, testRequest{host: "a.test", path: "/y", method: "BREW"})
@@ -143,6 +143,7 @@ func TestMetrics(t *testing.T) {
 	sent++
 	families := p.awaitRequestCount(sent)
 	// labelFormat returns a format string for a key of valuesByLabels. The method and the status remain to be filled in.
+	// Ingress and Service are empty for a request that has matched no route, and so are the labels kind and port.
 	labelFormat := func(host, ingress, service string) string {
 		port := ""
 		if service == "a" {
@@ -166,7 +167,8 @@ func TestMetrics(t *testing.T) {
 	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
-	// The Ingress "two" had four requests. Its histograms must have exactly that count, while the byte counts are lower bounds.
+	// The Ingress "two" had four requests, two of them with a body of 5000 bytes. Its histograms must count exactly four requests. The values
+	// for the byte counters are only lower bounds.
 	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
 	for name, minimum := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
@@ -181,8 +183,8 @@ func TestMetrics(t *testing.T) {
 	p.checkAgainstDocumentation(families)
 }
 
-// checkAgainstDocumentation checks that the help text, type and labels of each metric match lua.Families, that the basic metrics are
-// present, and that the output passes promlint.
+// checkAgainstDocumentation checks that the help text, type and labels of each metric match its documentation in lua.Families. It also
+// checks that the basic metrics are present, and that the output passes promlint.
 func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFamily) {
 	p.t.Helper()
 	known := map[string]lua.Family{}
@@ -215,6 +217,7 @@ func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFam
 			p.t.Errorf("%s is not exported", name)
 		}
 	}
+	// A metric without labels has the key "". p.revision is the number of the latest push.
 	if got := valuesByLabels(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
 		p.t.Errorf("revision %v, want %d", got, p.revision)
 	}
@@ -248,7 +251,7 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	}
 	p.awaitRequestCount(batchSize)
 	for _, pid := range p.workerPIDs() {
-		p.killedPIDs = append(p.killedPIDs, pid)
+		p.killedPIDs = append(p.killedPIDs, pid) // nginx's alerts about these workers must not fail the test
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	p.eventually("other workers answer", func() error {
@@ -371,13 +374,14 @@ func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	// With three WebSockets open, send simulated requests, and then real upgrade requests for an unknown host, which open no WebSocket.
 	const times = 10
 	for range times {
+		// The explain socket expects a PROXY protocol header with the simulated client's address.
 		_ = sendRaw("unix", p.layout.ExplainSocket(model.HTTP),
 			"PROXY TCP4 127.0.0.1 127.0.0.1 4000 80\r\nGET /x HTTP/1.1\r\nHost: a.test\r\n\r\n").Close()
 	}
 	for range times {
 		_ = sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: nobody.test\r\n"+upgrade).Close()
 	}
-	p.awaitRequestCount(times)
+	p.awaitRequestCount(times) // only the requests for the unknown host; an open WebSocket is not counted until it closes
 	if got := sumOfValues(p.metrics()["headgate_proxy_websockets"]); got != 3 {
 		t.Errorf("%v tunnels, want 3", got)
 	}
@@ -397,6 +401,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	}
 	slices.SortFunc(p.model.Hosts, func(a, b *model.Host) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	p.push()
+	// Send one request to each host, so that each host has metrics.
 	for i := 0; i < hosts; i += requestsPerConnection {
 		p.sendBatch(min(requestsPerConnection, hosts-i), func(k int) string { return name(i + k) })
 	}
@@ -413,7 +418,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	})
 	totalBytes, chunks, largest := p.measureChunks("/v1/metrics")
 	t.Logf("%d bytes in %d pieces of at most %d", totalBytes, chunks, largest)
-	if limit := totalBytes / 50; largest > limit {
+	if limit := totalBytes / 50; largest > limit { // no chunk may have more than 2% of the report
 		t.Errorf("a piece of %d bytes, want at most %d", largest, limit)
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A route's profile is the set of its settings that are fixed in nginx.conf, such as buffer sizes and the backend protocol. After a
-// reload, the old workers still receive the new routes, but their nginx.conf lacks the new profile.
+// A route's profile is the set of its settings that are fixed in nginx.conf, such as buffer sizes and the backend protocol. After a reload,
+// the old workers still receive the new routes, but their nginx.conf lacks any new profile.
 //
 // In this test, a client starts a request before such a reload and finishes it afterwards. The old worker must serve it with the
-// previous profile. The exception is a route that now requires TLS to the backend: it returns 503 instead of using cleartext.
+// previous profile. The exception is a route that has just begun to require TLS to the backend: it returns 503 instead of using cleartext.
 func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t, "former")
@@ -63,7 +63,8 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 			requestsBefore := len(peer.recorded())
 			newVersion := *route
 			newVersion.Profile = c.after
-			p.layout.KeepProfiles = []model.Profile{c.before} // The new nginx.conf must serve the old route until the push.
+			// KeepProfiles adds profiles to nginx.conf. The new workers need the old profile, because they have the old route until the push.
+			p.layout.KeepProfiles = []model.Profile{c.before}
 			p.model.Hosts = []*model.Host{newHost("a.test", &newVersion)}
 			p.reload()
 			p.push() // sends the new route to the workers

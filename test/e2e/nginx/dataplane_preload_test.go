@@ -58,13 +58,15 @@ func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 
 	initialWorkers := p.workerPIDs()
 	pushBroken("d/first")
-	pushBroken("d/second") // The second error shows that the first pass over all certificates has finished.
+	// A worker reaches the second broken certificate only in a new pass over all certificates, so the first pass has then finished.
+	pushBroken("d/second")
 	checkHandshakes()
 	if now := p.workerPIDs(); !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(initialWorkers))) {
 		t.Fatalf("a worker has crashed: %v became %v", initialWorkers, now)
 	}
 
-	// On each reload, nginx's master process parses the certificates and frees the previous ones, so reload twice.
+	// On each reload, nginx's master process parses the certificates, and frees those that it has parsed before. Reload twice, so that there
+	// is something to free.
 	for range 2 {
 		oldWorkers := p.workerPIDs()
 		p.reload()

@@ -117,13 +117,14 @@ func TestGRPC(t *testing.T) {
 			if res.StatusCode != 200 || res.Trailer.Get("Grpc-Status") != "7" || res.Trailer.Get("Grpc-Message") != "done" {
 				t.Fatalf("%s: %d, trailers %v", path, res.StatusCode, res.Trailer)
 			}
+			// X-Saw has the protocol, the host, and the headers X-Metadata, X-Forwarded-For and TE.
 			// The backend must see the real client IP, not the forged X-Forwarded-For that callGRPCEcho sends.
 			if got, want := res.Header.Get("X-Saw"), "HTTP/2.0|g.test|mine|127.0.0.1|trailers"; got != want {
 				t.Errorf("%s: the peer saw %q, want %q", path, got, want)
 			}
 		}
 	}
-	if res := callGRPCEcho(t, p, "g.test", "/none.Service/Talk", "one"); res.StatusCode != 503 {
+	if res := callGRPCEcho(t, p, "g.test", "/none.Service/Talk", "one"); res.StatusCode != 503 { // this upstream has no endpoints
 		t.Errorf("without peers: %d", res.StatusCode)
 	}
 	sni := map[string]string{"/secure.Service/Talk": "grpc.internal", "/blind.Service/Talk": ""}
@@ -166,8 +167,8 @@ func TestHTTPSBackends(t *testing.T) {
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
-	// Each route is one case: a path, a backend and an identity. All three backends use TLS: "plain" is the ordinary one, "strict"
-	// requires a client certificate, and "only13" requires TLS 1.3. For example, /old reaches the ordinary backend with TLS 1.2.
+	// Each route is one case: a path, a backend and an identity. All three backends use TLS. "d/plain/443" is the backend ordinary,
+	// "d/strict/443" is needsClientCert, and "d/only13/443" is tls13Only. For example, /old reaches ordinary with TLS 1.2.
 	h := newHost("t.test",
 		route("/verified", "d/plain/443", verified),
 		route("/ca", "d/plain/443", wrongCA),
@@ -224,6 +225,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	h := newHost("k.test")
 	type connectionDetails struct{ protocol, sni, clientName string }
 	want := map[string]connectionDetails{} // the connection that the backend must see for each path
+	// addRoute adds a route to h, and its expected connection to want. id may be nil. Otherwise, addRoute gives it an ID and adds it to m.
 	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, id *model.Identity) {
 		profile := model.Profile{Protocol: protocol}
 		expected := connectionDetails{protocol: "HTTP/1.1"}
@@ -244,6 +246,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 		want[path] = expected
 		h.Routes = append(h.Routes, routeWithProfile(path, upstream, profile))
 	}
+	// withClientCert returns an identity with a client certificate for name. The identity sends no SNI.
 	withClientCert := func(name string) *model.Identity {
 		certificate, key := ca.issuePEM(name)
 		return &model.Identity{Name: model.HostName(name), Certificate: certificate, Key: key}
@@ -324,6 +327,7 @@ func TestMissingProfileNeverDowngradesToCleartext(t *testing.T) {
 // This test checks the parameters that a FastCGI backend receives. A client must not be able to forge its IP address or set Proxy.
 func TestFastCGI(t *testing.T) {
 	t.Parallel()
+	// The backend responds with a JSON object of everything that it has received.
 	address := startFastCGIBackend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		clientIP, _, _ := strings.Cut(r.RemoteAddr, ":")
@@ -343,6 +347,7 @@ func TestFastCGI(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(seen)
 	}))
 	specialCharacters := `a"b\c';{}#`
+	// These are the custom parameters of the route /app. A parameter has either a literal Value, or the value of an nginx Variable.
 	params := &model.FastCGI{ID: "0123456789ab", Index: "start.php", Params: []model.FastCGIParam{
 		{Name: "APP_EVIL", Value: specialCharacters}, {Name: "APP_HOST", Variable: "host"},
 		{Name: "APP_SCRIPT", Variable: "fastcgi_script_name"}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"},
@@ -409,9 +414,9 @@ func TestRetryConditions(t *testing.T) {
 			w.WriteHeader(status)
 		})
 	}
-	ok, bad, gone := backendWithStatus(200), backendWithStatus(502), backendWithStatus(404)
+	healthy, failing502, failing404 := backendWithStatus(200), backendWithStatus(502), backendWithStatus(404)
 	pairWithHealthy := func(id model.UpstreamID, failing *recordingBackend) *model.Upstream {
-		u := upstreamAt(id, failing.address, ok.address)
+		u := upstreamAt(id, failing.address, healthy.address)
 		u.Ejection.Off = true     // keep sending requests to the failing backend
 		u.Budget.Unlimited = true // do not limit the share of requests that are retried
 		return u
@@ -420,7 +425,7 @@ func TestRetryConditions(t *testing.T) {
 		return routeWithProfile(path, upstream, model.Profile{RetryOn: on})
 	}
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
-		Upstreams: sorted.Of(pairWithHealthy("d/bad/80", bad), pairWithHealthy("d/gone/80", gone)),
+		Upstreams: sorted.Of(pairWithHealthy("d/bad/80", failing502), pairWithHealthy("d/gone/80", failing404)),
 		Hosts: []*model.Host{newHost("r.test",
 			route("/502", "d/bad/80", model.RetryError|model.Retry502),
 			route("/default", "d/bad/80", 0), // by default, only connection errors and timeouts are retried
@@ -466,6 +471,7 @@ func TestProfileSelectsHTTP10ForBackends(t *testing.T) {
 func TestXAccelRedirectIsIgnored(t *testing.T) {
 	t.Parallel()
 	target := model.Profile{Buffering: true}
+	// The backend asks nginx to redirect to the target that the request names in X-Want.
 	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Redirect", r.Header.Get("X-Want"))
 		_, _ = w.Write([]byte("the answer itself"))
@@ -487,10 +493,11 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 	}
 }
 
-// 16 KiB of response headers must pass with every protocol. That includes BufferSize 8 (KiB), which users set to raise the smaller
-// default of older releases: headgate enlarges that buffer, so that 16 KiB still fit.
-// 40 KiB of headers need a larger buffer. A BufferSize of up to 4 KiB is used as it is, so it cannot
-// hold even one of this test's 4 KiB cookies.
+// BufferSize, in KiB, limits the size of the response headers. The backends respond with a given number of cookies of 4 KiB each.
+//   - 4 cookies (16 KiB) must pass with every protocol.
+//   - They must also pass with BufferSize 8. Users set that value to raise a smaller default, so headgate enlarges it to its own default.
+//   - 10 cookies (40 KiB) need a larger buffer than the default.
+//   - A BufferSize of up to 4 KiB is used as it is, so it cannot hold even one cookie.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
 	const cookieSize = 4 << 10

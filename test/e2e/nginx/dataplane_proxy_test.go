@@ -224,8 +224,9 @@ func (p *testProxy) stopAndCheckLog() {
 	}
 }
 
-// isCausedByFastShutdown recognises the alerts that SIGTERM itself can cause. In nginx 1.22, a worker that is still draining after a
-// reload reports its open connections as leaked. And the master removes a socket that a worker may be using for its self-test.
+// isCausedByFastShutdown recognises two alerts that SIGTERM itself can cause. First, in nginx 1.22, a worker that is still draining after a
+// reload reports its open connections as leaked. Second, the master removes retry.sock, to which a worker may just be connecting in order
+// to find out how this nginx build retries requests.
 func isCausedByFastShutdown(line string) bool {
 	reportsLeak := strings.Contains(line, " left in connection ") || strings.HasSuffix(line, ": aborting\n")
 	return reportsLeak || strings.Contains(line, "/retry.sock failed (2: ") // error 2 is ENOENT
@@ -372,8 +373,13 @@ func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
 	return pointers, bodies
 }
 
-// diffRecords returns the records of a push that changes the proxy's state into the model. They are ordered so that nothing refers to
-// a missing object: new bodies, pointers, pointers to objects that refer to other objects, the commit, and finally deletions.
+// diffRecords returns the records of a push that changes the proxy's state into the model. Their order ensures that nothing ever refers to
+// a missing object:
+//  1. the new bodies
+//  2. the pointers to objects that refer to nothing else (leafPointers)
+//  3. the pointers to objects that refer to other objects (referringPointers)
+//  4. the commit
+//  5. the deletions
 func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	p.t.Helper()
 	pointers, bodies := p.storedKeys()
@@ -381,7 +387,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	usedHashes := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Key]
-		// The pointers that remain after this loop are no longer in the model, and are deleted from the proxy below.
+		// Remove each object of the model from pointers. What remains after this loop is not in the model, and is deleted from the proxy.
 		delete(pointers, object.Key)
 		if object.Keep { // The proxy keeps its stored version of this object.
 			usedHashes[storedHash] = true
@@ -453,6 +459,7 @@ func (p *testProxy) tryPush() httpclient.Response {
 	for i, part := range parts {
 		header := pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts)))
 		response := p.mustCallControl(http.MethodPut, "/v1/state", header, part)
+		// The proxy responds with 202 while it expects more parts.
 		if response.Status != http.StatusAccepted || i == len(parts)-1 {
 			return response
 		}

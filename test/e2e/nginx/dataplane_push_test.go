@@ -24,10 +24,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file tests pushes, by which the daemon updates the running nginx without a reload. A push is a list of records, sent to PUT
-// /v1/state in one or more parts. A body record stores an object under its hash, a pointer record gives that hash a name such as
-// "host/a.test", and a revision record commits the push. The arguments of pushHeaders are the new revision, the revision that the
-// proxy must currently have, and the part, such as "1/3". Most tests start with a proxy at revision 1.
+// This file tests pushes, by which the daemon updates the running nginx without a reload. A push is a list of records, which is sent to PUT
+// /v1/state in one or more parts. A body record stores an object under its hash. A pointer record gives that hash a name, such as
+// "host/a.test". A revision record commits the push.
+//
+// The arguments of pushHeaders are the new revision, the revision that the proxy must currently have, and the part, such as "1/3". Most
+// tests start with a proxy at revision 1.
 //
 // startProxyWithHosts starts nginx, and an echo backend as the upstream "d/a/80". A test changes the desired state in p.model.
 // p.push() then sends the changes, while p.diffRecords(revision) only returns their records. encodeInParts(records, size) splits records
@@ -58,7 +60,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		header map[string]string
 		body   []byte
 		status int
-		reason string // the error code: "stale" for an old revision, "base" for a wrong starting point, "record" for a malformed push
+		reason string // the error code; "stale" is an old revision, "base" a wrong starting point, and "record" a malformed push
 	}{
 		// For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push from revision 1 to revision 9.
 		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
@@ -154,7 +156,7 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	settings := defaultSettings()
 	settings.StateMemoryBytes = 1 << 20
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	pointersBefore, _ := p.storedKeys()
+	pointersBefore, _ := p.storedKeys() // the pointers that nginx currently has
 	originalHosts := p.model.Hosts
 	for i := range 500 {
 		h := newHost(model.HostName(fmt.Sprintf("h%d.test", i)))
@@ -320,7 +322,8 @@ func TestStateLog(t *testing.T) {
 			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.wantStatusA, c.wantStatusB)
 		}
 	}
-	// A reload keeps the dict: the log is not read again.
+	// A reload keeps the shared dict, and does not read the log again. Boot identifies the dict. The push brings a.test and b.test back after
+	// the last case.
 	p.push()
 	boot := p.state().Boot
 	p.model.Settings.WorkerConnections = 512
@@ -498,7 +501,7 @@ func TestDeletesInALaterPart(t *testing.T) {
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("*.w.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("h.test", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("stays.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	names := []string{"h.test", "x.w.test", "anything.test"}
+	names := []string{"h.test", "x.w.test", "anything.test"} // they match by name, by wildcard, and as the default host ""
 	// unexpectedResponses lists the responses with another status than want. It uses many new connections, to reach both workers.
 	unexpectedResponses := func(want int) (unexpected string) {
 		for range 30 {
@@ -659,6 +662,7 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Fatal(got.Status)
 	}
+	// Push several invalid bodies, each as both the existing host a.test and the new host b.test.
 	for n, body := range []string{"nonsense", `{"routes":[],"exact":{"/":3}}`, `[]`, `{}`} {
 		hash := luastate.Hash([]byte(body))
 		revision := uint64(2 + n)

@@ -55,7 +55,8 @@ func TestReconnectsDoNotCountAsRetries(t *testing.T) {
 	}
 }
 
-// If the only endpoint is broken, the request must fail instead of reconnecting forever. A slow response causes no reconnect.
+// If the only endpoint is broken, the request must fail instead of reconnecting forever. An endpoint that accepts the connection but never
+// responds must cause no reconnect, so it gets the request at most once.
 func TestReconnectsAreBounded(t *testing.T) {
 	t.Parallel()
 	u := &model.Upstream{Peers: []model.Peer{blackholePeer(t)}, Reconnect: 10 * time.Millisecond}

@@ -27,6 +27,7 @@ func TestThousandsOfRegexes(t *testing.T) {
 		addRoute(fmt.Sprintf(`/(.)\1/y%d$|/or%d/(.*)`, i, i))
 	}
 	p, _ := startProxyWithHosts(t, defaultSettings(), host)
+	// want is the URI that the backend must receive.
 	for path, want := range map[string]string{
 		"/shop/x0/12":   "/0/12",
 		"/shop/x999/12": "/2997/12",

@@ -53,7 +53,7 @@ func TestRetries(t *testing.T) {
 		refuses   bool // the bad peer refuses connections
 		method    string
 		profile   model.Profile
-		status    int // of requests that reach the bad peer first
+		status    int // the client's status for a request that reaches the bad peer first
 		wantRetry bool
 	}{
 		"refused GET":                {refuses: true, method: "GET", status: 200, wantRetry: true},
@@ -97,6 +97,7 @@ func TestRetries(t *testing.T) {
 			if got, want := good.requests.Load(), statuses[200]; got != want {
 				t.Errorf("the good peer got %d requests for %d answers", got, want)
 			}
+			// Without retries, the bad peer must have received exactly the requests that have failed.
 			if got := bad.requests.Load(); !c.refuses && !c.wantRetry && got != 8-statuses[200] {
 				t.Errorf("the bad peer got %d requests, %d of 8 were answered by the other", got, statuses[200])
 			}
@@ -281,9 +282,11 @@ func TestManyDroppedConnections(t *testing.T) {
 	}
 }
 
-// awaitRetryProbe waits for a self-test of the workers. Some nginx builds do not retry after a closed keep-alive connection, and the
-// workers probe for that through retry.sock. This function runs the same probe. If the header Tries lists two attempts, nginx retries
-// by itself. After a 502, the function waits until every worker has logged the same finding.
+// awaitRetryProbe waits until the workers know how this nginx build behaves after a closed keep-alive connection. Some builds do not retry
+// by themselves, and each worker finds that out with a probe through retry.sock. This function repeats the same probe until it has a
+// result:
+//   - If the header Tries lists two attempts, nginx retries by itself, and there is nothing to wait for.
+//   - A 502 means that nginx does not retry. The function then waits until every worker has logged that finding.
 func (p *testProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")

@@ -60,9 +60,9 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	connectAndStall("")                                                                  // sends nothing
 	p.eventually("the metrics show the connections", func() error {
 		state := valuesByLabels(p.metrics()["headgate_proxy_connections"])
-		// nginx counts all four kinds of clients as active. A silent client is waiting, and a client with incomplete headers is reading.
-		// Once the headers are complete, the connection counts as writing.
-		// These are lower bounds, because the metrics request itself counts as a writing connection.
+		// All four kinds of clients count as "active". A client that has sent nothing also counts as "waiting", a client with incomplete headers
+		// as "reading", and a client with complete headers as "writing". The numbers are lower bounds, because the request for the metrics has a
+		// connection too.
 		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind ||
 			state["state=writing"] < clientsPerKind {
 			return fmt.Errorf("%v", state)
@@ -75,11 +75,13 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	if n := p.metrics()["headgate_proxy_connections_dropped_total"].GetMetric()[0].GetCounter().GetValue(); n != 0 {
 		t.Errorf("%v connections were dropped", n)
 	}
+	// Wait until nginx has closed every connection.
 	for _, conn := range conns {
 		if _, err := io.Copy(io.Discard, conn); err != nil && !strings.Contains(err.Error(), "reset") {
 			t.Errorf("the gateway does not disconnect a slow client: %v", err)
 		}
 	}
+	// These are the clients that stall in the headers, in the body, and in the request line. Those that sent nothing are not counted.
 	want := map[string]float64{
 		"host=,ingress=,kind=,method=GET,port=,service=,status=408":                       clientsPerKind,
 		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": clientsPerKind,

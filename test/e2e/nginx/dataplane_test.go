@@ -102,6 +102,7 @@ func TestPathMatching(t *testing.T) {
 	}
 }
 
+// Hostnames match without regard to case, port or a trailing dot. A wildcard stands for exactly one label.
 func TestHosts(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(),
@@ -138,7 +139,8 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// Regular expressions match without regard to case. The three rewrites below stand for the targets "/new/$2", "/q?was=$1" and "$1".
+// Regular expressions match without regard to case. The three rewrites below stand for the rewrite targets "/new/$2", "/q?was=$1" and "$1".
+// In the first table, want is the URI that the backend must receive.
 func TestRegexHost(t *testing.T) {
 	t.Parallel()
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
@@ -261,7 +263,7 @@ func TestRedirects(t *testing.T) {
 		{"tls.test:8080", "/x/?q=/", "https://tls.test/x/?q=/"},
 		{"TLS.test", "//evil/", "https://TLS.test//evil"},
 		{"slash.test", "/x/", "https://slash.test/x/"},
-		{"tls.test", "/.well-known/acme-challenge/t", ""},
+		{"tls.test", "/.well-known/acme-challenge/t", ""}, // defaultSettings exempts this path
 		{"plain.test", "/", ""},
 	} {
 		got := p.get(c.host, c.path)
@@ -288,7 +290,7 @@ func TestHSTSOnEveryHTTPSResponse(t *testing.T) {
 	secure := newHost("a.test", newRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS = true
 	p, _ := startProxyWithHosts(t, defaultSettings(), secure)
-	const want = "max-age=31536000; includeSubDomains"
+	const want = "max-age=31536000; includeSubDomains" // from defaultSettings; it must replace the echo backend's own HSTS header
 	for _, path := range []string{"/a", "/unknown"} {
 		got := p.send(testRequest{host: "a.test", path: path, tls: true}).Header.Values("Strict-Transport-Security")
 		if len(got) != 1 || got[0] != want {
@@ -354,10 +356,12 @@ func TestRequestHeaders(t *testing.T) {
 			"X-Forwarded-Proto": "myproto", "X-Forwarded-Scheme": "myproto", "X-Scheme": "myproto",
 			"X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "a.com, b", "Proxy": "",
 		})
+		// A trusted client that sends no forwarding headers gets the usual ones.
 		check(t, p.get("p.test", "/"), "p.test", map[string]string{
 			"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "p.test", "X-Forwarded-Proto": "http",
 			"X-Forwarded-Port": fmt.Sprint(p.http.Port()), "X-Original-Forwarded-For": "",
 		})
+		// The redirect to HTTPS follows the trusted X-Forwarded-Proto, and not the real connection.
 		h := map[string]string{"X-Forwarded-Proto": "https"}
 		if got := p.send(testRequest{host: "h.test", path: "/", header: h}); got.Status != 200 {
 			t.Errorf("a trusted proxy says https: %d", got.Status)
@@ -368,6 +372,7 @@ func TestRequestHeaders(t *testing.T) {
 			t.Errorf("a trusted proxy says http: %d to %q", got.Status, got.Header.Get("Location"))
 		}
 	})
+	// A request without an ID gets a unique one. A client's own ID is kept.
 	t.Run("request id", func(t *testing.T) {
 		p, _ := startProxyWithHosts(t, defaultSettings(), plain)
 		digits := regexp.MustCompile(`^[0-9a-f]{32}$`)
@@ -386,8 +391,8 @@ func TestRequestHeaders(t *testing.T) {
 	})
 }
 
-// BodyClass is the coarse size limit in nginx.conf, and MaxBodyBytes is the route's exact limit.
-// The route "/" has newRoute's limit of 1 MiB.
+// A route has two limits for the request body. MaxBodyBytes is the exact limit, and 0 means none. BodyClass is a coarse limit in
+// nginx.conf, such as 16 MiB. The route "/" has newRoute's limit of 1 MiB.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
 	big := newRoute(model.PathPrefix, "/big", "d/a/80")
@@ -473,6 +478,7 @@ func TestCertificatesBySNI(t *testing.T) {
 		selfSignedCertificate(t, "d/exact", "exact"), selfSignedCertificate(t, "d/wild", "wild"),
 		selfSignedCertificate(t, "d/fallback", "fallback"),
 	}
+	// gone.test refers to a certificate that does not exist, and own.test refers to none.
 	p.model.Hosts = []*model.Host{
 		tlsHost("a.foo.test", "d/exact"), tlsHost("*.foo.test", "d/wild"), tlsHost("gone.test", "d/gone"), tlsHost("own.test", ""),
 	}

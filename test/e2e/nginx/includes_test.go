@@ -37,8 +37,8 @@ func newIncludeValidator(t *testing.T) includes.Validator {
 	}}
 }
 
-// Each step replaces all files on disk (written). An invalid file must be reported (refused) and keep its last good version, while the
-// valid files take effect. want lists the files in use after the step.
+// Each step deletes all files on disk, and then creates those in the field written. An invalid file must keep its last good version, while
+// the valid files take effect. want lists the files in use after the step, and refused lists the expected error messages.
 func TestIncludesAreValidatedIndividually(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
@@ -57,6 +57,7 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 			written: files{"http/a.conf": site, "server/b.conf": header, "http/a.conf~": "x", "http/.#a.conf": "x", "c.conf": ""}, want: good,
 			refused: []string{"c.conf: it is in no context; move it to one of the folders main, http, server and location"},
 		},
+		// http/a.conf is deleted, but server/b.conf still uses its variable $site.
 		{
 			name: "a file that another one needs", written: files{"server/b.conf": header}, want: good,
 			refused: []string{`http/a.conf stays although it was removed: unknown "site" variable`},
@@ -79,6 +80,7 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 				`server/b.conf: line 3: unknown "other" variable`,
 			},
 		},
+		// Deleting both http/a.conf and server/b.conf is valid, and must take effect although the new file is invalid.
 		{
 			name: "removals that depend on each other, beside a mistake", written: files{"main/a.conf": "nonsense;"}, want: files{},
 			refused: []string{`main/a.conf: line 1: unknown directive "nonsense"`},
@@ -114,10 +116,11 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 	}
 }
 
-// nginx can reject a file that used to be valid, here because the folder of its log is gone. Dropping the file must not drop its
-// access control: allow and deny rules are kept on their own, and any other restriction makes all requests return 503.
-// The validator calls such a file "missing", although it is still on disk. In its result, Files holds the files that nginx.conf
-// includes now, and LastGood the versions to remember for the next validation.
+// nginx can reject a file that used to be valid, here because the folder of its log is gone. Dropping the file must not drop its access
+// control. If that consists of allow and deny rules, only those rules are kept. Any other restriction makes all requests return 503.
+//
+// In the validator's result, Unusable has a message for each such file. Files holds the files that nginx.conf includes, and LastGood holds
+// the versions to remember for the next validation.
 func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
@@ -150,7 +153,7 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 			diff := cmp.Diff(want, contents(result.Files))
 			remembersOriginal := result.LastGood.Equal(good.Files)
 			if diff != "" || len(result.Unusable) != 1 || !remembersOriginal {
-				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Unusable, diff)
+				t.Errorf("%s: unusable %q; files (-want +got):\n%s", text, result.Unusable, diff)
 			}
 		}
 		product.Must(t, validator.Validate(t.Context(), afterReboot.Files))

@@ -54,7 +54,7 @@ func TestAPlainRequestDoesNotGrow(t *testing.T) {
 	for range maxRuns {
 		c := countInstructions(t, bench)
 		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
-		if !known {
+		if !known { // skip only after the first run, so that the log shows the ratio to record
 			t.Skipf("no ratio is recorded for %q; add it to buildFactors", build)
 		}
 		if c.Ratio <= baselineRatio*factor*allowedGrowth {

@@ -44,7 +44,7 @@ func (e endpointWaiter) awaitBackends(r *http.Request) error {
 		return err
 	}
 	for _, rule := range route.Spec.Rules {
-		if len(rule.BackendRefs) < 2 {
+		if len(rule.BackendRefs) < 2 { // weights matter only with several backends
 			continue
 		}
 		for _, backend := range rule.BackendRefs {

@@ -20,6 +20,7 @@ func TestConformance(t *testing.T) {
 	// Delay the creation of weighted TCP and UDP routes until their backends have endpoints, because their tests do not wait for that.
 	options.RestConfig.Wrap(func(next http.RoundTripper) http.RoundTripper { return endpointWaiter{next, options.Clientset} })
 	var once sync.Once
+	// The suite calls the hook for each of its tests. The list of features needs to be checked only once.
 	options.Hook = func(result *testing.T, test suite.ConformanceTest, s *suite.ConformanceTestSuite) {
 		if result.Skipped() && !slices.Contains(test.Features, features.SupportMesh) {
 			t.Errorf("%s was skipped", test.ShortName)

@@ -14,10 +14,11 @@ import (
 )
 
 // This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails.
-// Client load runs during each scenario, and stopping the load checks that no request has failed.
-// env.applyChange replaces one Ingress by another, to show whether updates reach nginx. env.Kill kills the daemon.
-// ingress takes a name, a host and a Service. A target is a URL and the name of the Service that must respond.
-// env.api is a proxy between the daemon and the API server, which injects the faults.
+//   - Client load runs during each scenario, and clients.stopAndCheck checks that no request has failed.
+//   - env.applyChange replaces one Ingress by another, to show whether updates reach nginx.
+//   - env.Kill kills the daemon, and env.cluster.Kill kills the API server. env.Await waits for a condition on the daemon's status.
+//   - env.api is a proxy between the daemon and the API server, which injects the faults.
+//   - ingress takes a name, a host and a Service. A target is a URL and the name of the Service that must respond.
 
 // isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -117,8 +118,8 @@ func testEtcdRestored(env *environment) {
 	clients.stopAndCheck()
 }
 
-// testMassRouteLoss deletes most Ingresses while the daemon is disconnected. A faulty API server could cause the same picture, so the
-// daemon's loss guard must keep serving the vanished routes until the administrator accepts the loss.
+// testMassRouteLoss deletes most Ingresses while the daemon is disconnected. To the daemon, a faulty API server could look the same. So its
+// loss guard must keep serving the vanished routes until the administrator accepts the loss.
 func testMassRouteLoss(env *environment) {
 	const ingressCount = 60 // more than half of all routes
 	manifests := ""
@@ -169,7 +170,7 @@ func testMassEndpointLoss(env *environment) {
 		product.Eventually(env.t, func() error {
 			ctx, cancel := context.WithTimeout(env.t.Context(), 5*time.Second)
 			defer cancel()
-			view, err := env.control.View(ctx, "default/crowd/80")
+			view, err := env.control.View(ctx, "default/crowd/80") // asks nginx for the endpoints (peers) of this upstream
 			if err == nil && len(view.Peers) != want {
 				err = fmt.Errorf("the proxy has %d peers, want %d", len(view.Peers), want)
 			}

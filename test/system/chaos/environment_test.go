@@ -197,8 +197,8 @@ func (e *environment) awaitWorkersUpToDate(status admin.Status) {
 	})
 }
 
-// awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory.
-// The state consists of values ("bodies"), which are stored under their hashes, and of names that point to those hashes.
+// awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory. The state
+// consists of bodies and pointers. A body is a value that is stored under its hash, and a pointer maps a name to such a hash.
 func (e *environment) awaitStateLogInSync() {
 	e.t.Helper()
 	product.Eventually(e.t, func() error {

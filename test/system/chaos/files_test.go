@@ -40,20 +40,24 @@ func testStorageFaults(t *testing.T) {
 	}
 }
 
-// fileGateway is a gateway that reads its manifests from a folder instead of a cluster. All its Ingresses route to the Service "f",
-// whose backend responds with the body "f". A target is a URL together with the expected body.
+// fileGateway is a gateway that reads its manifests from a folder instead of a cluster. All its Ingresses route to the Service "f", whose
+// backend responds with the body "f". Its methods Stop and Kill end only the daemon, so nginx keeps running.
 type fileGateway struct{ *gateway }
 
 func newFileGateway(t *testing.T) *fileGateway {
 	t.Helper()
+	// highRate is the number of requests per second that the test's clients send.
 	f := &fileGateway{newGateway(t, highRate, "proxy: {mode: managed, workerProcesses: 2, stateMemory: 1MiB}")}
+	// Write puts manifests into a file of the folder: here the IngressClass, the Service, and the Ingress "always" for the host always.test.
 	f.Write("site.yaml", product.Class("headgate")+product.Service{Name: "f"}.At(backendF), ingress("always", "always.test", "f"))
 	return f
 }
 
+// defaultTarget returns the URL that must work in every scenario, together with the expected response body.
 func (f *fileGateway) defaultTarget() target { return target{"http://always.test/", "f"} }
 
-// startDefaultLoad starts clients that keep requesting always.test. Their method stopAndCheck reports the requests that have failed.
+// startDefaultLoad starts clients that keep requesting always.test. Their method awaitRequests(n) waits for n more responses, and
+// stopAndCheck fails the test if a request has failed.
 func (f *fileGateway) startDefaultLoad() *traffic {
 	f.awaitServed(f.defaultTarget())
 	return f.startLoad(f.defaultTarget())
@@ -123,6 +127,7 @@ func testDiskFull(f *fileGateway) {
 	product.Must(f.t, os.Remove(filepath.Join(f.StateDir, "ballast")))
 	f.Await(f.t, "the state log is written again", isHealthy)
 	clients.stopAndCheck()
+	// Only the state log can tell the restarted nginx about the host that was added while the disk was full.
 	f.restartNginxWithoutDaemon()
 	f.awaitServed(target{"http://fuller.test/", "f"})
 	f.startDaemon()
@@ -187,8 +192,8 @@ func testStateLogDamaged(f *fileGateway) {
 	f.awaitServed(f.defaultTarget())
 	f.Await(f.t, "the gateway is healthy", isHealthy)
 	logPath := filepath.Join(f.StateDir, "state.log")
-	// The log starts with an 8-byte magic string, and each push starts with a 24-byte header. So the offset 9 of a push is inside its
-	// header, and the offset 60 is inside its payload.
+	// Each case damages the content of the log. The log starts with the 8-byte magic string "HGSTATE1", and each push starts with a 24-byte
+	// header. So the offset 9 of a push is inside its header, and the offset 60 is inside its payload.
 	for n, damage := range []struct {
 		name       string
 		apply      func(text []byte, lastPushOffset int) []byte
@@ -251,7 +256,8 @@ func fileSize(t *testing.T, path string) int {
 	return int(info.Size())
 }
 
-// withUnknownSchema changes the schema version in the log's first batch and updates the checksum, as if a later release had written it.
+// withUnknownSchema changes the schema version in the log's first batch and updates the checksum, as if a later release had written it. A
+// batch is the log's entry for one push.
 func withUnknownSchema(text []byte) []byte {
 	// A batch header consists of a magic number (4 bytes), flags (4), the revision (8), the payload's length (4) and the checksum (4).
 	const fileMagicBytes, batchHeaderBytes = 8, 24

@@ -29,7 +29,7 @@ type gateway struct {
 	control *luapush.Client // a client of nginx's control socket
 }
 
-// logOffset returns the current length of the log, for a later call of awaitLog.
+// logOffset returns the current length of the daemon's log, for a later call of awaitLog.
 func (g *gateway) logOffset() int { return len(g.Log.String()) }
 
 // awaitLog waits until the log contains text after the offset. A log line can appear later than the same event in the status.
@@ -94,7 +94,7 @@ func (g *gateway) mustProxyState() luapush.State {
 // awaitServed waits until a request for the target's URL gets the expected body.
 func (g *gateway) awaitServed(expected target) {
 	g.t.Helper()
-	client := g.loadConfig().Client()
+	client := g.loadConfig().Client() // the HTTP client that the load generator uses
 	client.Transport.(*http.Transport).DisableKeepAlives = true
 	product.Eventually(g.t, func() error { return get(client, expected.url, expected.wantBody) })
 }
@@ -229,7 +229,7 @@ func killProcesses(t testing.TB, pids ...int) {
 	})
 }
 
-// killNginx kills master and workers.
+// killNginx kills the master and the workers. It repeats that until no nginx process is left.
 func (g *gateway) killNginx() {
 	g.t.Helper()
 	for {
@@ -241,8 +241,8 @@ func (g *gateway) killNginx() {
 			return
 		}
 		// Kill the master first, because it would otherwise replace the killed workers.
-		master := g.masterPIDs()
-		killProcesses(g.t, append(master, pids...)...)
+		masters := g.masterPIDs()
+		killProcesses(g.t, append(masters, pids...)...)
 	}
 }
 

@@ -43,6 +43,7 @@ const (
 	lowRate  = 50  // for faults of the API server, which last many seconds
 )
 
+// loadConfig returns the settings of the load generator, whose clients connect to this gateway.
 func (g *gateway) loadConfig() load.Config {
 	return load.Config{
 		Address: g.HTTP, TLSAddress: g.HTTPS, Rate: float64(g.rate), Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second,

@@ -26,9 +26,12 @@ import (
 // This file has the chaos scenarios for nginx and for the daemon that configures it. The daemon sends each update, called a push, to
 // nginx's control socket. Each push has a revision number. Client load runs during every scenario.
 //
-// env is a daemon with an nginx of two workers; env.Kill and env.Stop end only the daemon. env.applyChange creates an Ingress with a new
-// hostname, and env.awaitChangeServed waits until nginx serves it. clients.stopAndCheck fails the test for every failed request, except
-// for the failures that allowOutage or allowInFlightFailures has excused.
+// env is a daemon with an nginx of two workers. env.Kill and env.Stop end only the daemon. env.Await waits until the daemon's status meets
+// a condition, and returns that status. env.applyChange creates an Ingress with a new hostname, and env.awaitChangeServed waits until nginx
+// serves it.
+//
+// clients.awaitRequests(n) waits for n more responses. clients.stopAndCheck fails the test for every failed request, except for the
+// failures that allowOutage or allowInFlightFailures has excused.
 
 // testDaemonKilled checks that nginx keeps serving without the daemon, and that the next daemon adopts it without a reload.
 func testDaemonKilled(env *environment) {
@@ -57,6 +60,7 @@ func testWebSocketSurvivesReloads(env *environment) {
 	for n := range 10 {
 		before := env.workerPIDs()
 		product.Must(env.t, syscall.Kill(master, syscall.SIGHUP))
+		// Wait for two new workers. workerPIDs leaves out old workers that only finish their connections.
 		product.Eventually(env.t, func() error {
 			now := env.workerPIDs()
 			oldWorkerIsActive := slices.ContainsFunc(now, func(pid int) bool { return slices.Contains(before, pid) })
@@ -214,7 +218,8 @@ func testWorkersKilledDuringPush(env *environment) {
 	clients := env.startDefaultLoad()
 	clients.awaitRequests(20)
 	revision := env.mustProxyState().Revision
-	_ = env.beginPush("half").Close() // nginx closes the connection after each part
+	// Send part 1 of 2 as a sender named "half". nginx closes the connection after each part, so part 2 needs a new connection.
+	_ = env.beginPush("half").Close()
 	p := env.dialControlSocket()
 	defer func() { _ = p.Close() }()
 	body := unusedRecord()
@@ -235,7 +240,7 @@ func testTruncatedPush(env *environment) {
 	clients := env.startDefaultLoad()
 	clients.awaitRequests(20)
 	revision := env.mustProxyState().Revision
-	for _, part := range []string{"1/1", "1/2"} {
+	for _, part := range []string{"1/1", "1/2"} { // a push of one part, and the first of two parts
 		p := env.dialControlSocket()
 		body := unusedRecord()
 		product.Must(env.t, p.writeHeaders("cut", revision+1, revision, part, len(body)))
@@ -251,8 +256,8 @@ func testTruncatedPush(env *environment) {
 	env.Await(env.t, "the next push has succeeded", isHealthy)
 }
 
-// testTwoDaemons checks that a second daemon refuses to start. If another sender pushes to nginx anyway, the running daemon must
-// report that sender and recover.
+// testTwoDaemons checks that a second daemon refuses to start. If another sender pushes to nginx anyway, the running daemon must report
+// that sender and recover. The other senders call themselves "rival" and "usurper".
 func testTwoDaemons(env *environment) {
 	clients := env.startDefaultLoad()
 	second := env.Command("run")
@@ -267,7 +272,7 @@ func testTwoDaemons(env *environment) {
 	}
 
 	// Another sender is in the middle of a push.
-	logOffset := env.logOffset()
+	logOffset := env.logOffset() // the daemon's log is searched from this position
 	p := env.beginPush("rival")
 	env.applyChange()
 	env.Await(env.t, "the rival is shown", func(s admin.Status) bool { return s.RivalDaemon == "rival" })

@@ -41,7 +41,8 @@ func testRandomKills(env *environment) {
 		case "master":
 			killProcesses(env.t, env.randomMaster(random))
 		case "worker":
-			// Spare the last worker. If the master were dead too, nothing would listen, and testNginxKilled covers that case.
+			// Spare the last worker. If the master had just been killed too, no process would listen, and all requests would fail. testNginxKilled
+			// covers that case.
 			if workers := env.workerPIDs(); len(workers) > 1 {
 				clients.allowInFlightFailures(func() { killProcesses(env.t, workers[random.IntN(len(workers))]) })
 			}

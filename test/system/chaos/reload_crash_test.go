@@ -16,11 +16,13 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// This file tests a crash of the daemon while it writes a new nginx.conf. The daemon first writes the key files, then tests a candidate
-// as nginx.conf.new, and finally replaces nginx.conf. A fileGateway is a gateway under test that reads its manifests from files.
+// This file tests a crash of the daemon while it writes a new nginx.conf. The daemon first writes the key files, then tests a candidate as
+// nginx.conf.new, and finally replaces nginx.conf. A fileGateway is a gateway under test that reads its manifests from files. Its method
+// Kill kills only the daemon, and its clients keep requesting always.test.
 
-// reloadManifests returns an Ingress that uses a new client certificate towards its backend. Serving it takes a new nginx.conf and a
-// new private key file. Each round has its own proxy buffer size, which shows from which round an nginx.conf is.
+// reloadManifests returns a Secret with a new client certificate, and an Ingress that uses it towards its backend. Serving them takes a new
+// nginx.conf and a new private key file. Each round has its own proxy buffer size, so that the test can tell which round wrote an
+// nginx.conf.
 func (f *fileGateway) reloadManifests(round int) []string {
 	return []string{
 		product.TLSSecret("peers", newCertificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
@@ -93,7 +95,7 @@ func (f *fileGateway) listRuntimeFiles(subfolder string) []string {
 // especially private keys.
 func testDaemonKilledBeforeReload(f *fileGateway) {
 	f.startDaemon()
-	served, servedRound := f.reloadManifests(0), 0
+	served, servedRound := f.reloadManifests(0), 0 // the manifests that the gateway must serve, and their round
 	f.Write("peers.yaml", served...)
 	clients := f.startDefaultLoad()
 	f.awaitConfigOfRound(servedRound)

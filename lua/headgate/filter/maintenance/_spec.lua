@@ -10,6 +10,7 @@ describe("maintenance", function()
         end
         -- An IP list holds the boundaries of its ranges, so { 0 } is one range from 0.0.0.0 to the end.
         local lists = { all = { ipv4 = { 0 }, ipv6 = {} }, none = { ipv4 = {}, ipv6 = {} } }
+        -- run() sends one request through the filter on a fake nginx. Its result has no status if the filter has let the request pass.
         return run({ maintenance = { list = list } }, { objects = lists }).status or 200
     end
 

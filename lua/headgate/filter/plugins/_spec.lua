@@ -15,8 +15,8 @@ local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
--- Plugins are user-written Lua hooks that run in a sandbox. budget.run calls a hook with a CPU budget, which a debug hook enforces.
--- These are the values for its first argument. Code without loops needs no budget.
+-- Plugins are user-written Lua hooks that run in a sandbox. budget.run(is_loop_free, f, ...) calls f with a CPU budget, which a debug hook
+-- enforces. Code without loops needs no budget. These constants are the values for is_loop_free.
 local MAY_LOOP, LOOP_FREE = false, true
 
 -- Compile a plugin under the file name p.lua. Return its hooks, or nil and an error.
@@ -125,6 +125,7 @@ describe("plugins", function()
     end)
 
     it("remove the debug hook while they wait", function()
+        -- budget.wait(state, f) suspends the budget while f runs. The endless loop after the wait must still be stopped.
         local hook_meanwhile = "not run"
         local plugin = assert(load_plugin("return { access = function(wait) wait() while 1 do end end }"))
         local _, why = budget.run(MAY_LOOP, plugin.access, function()
@@ -243,6 +244,7 @@ describe("plugins", function()
             local send = calls.new({ later = never_deliver }).send
             local function stub() return {} end
             local r = { refresh = stub, get = stub, upstream = stub, permit = stub }
+            -- Call r:send for a policy until it is refused, and return the number of accepted calls.
             local function sends_accepted(policy)
                 local use = { endpoints = { url = { to = {}, host = "h", target = "/" } } }
                 local n = 0
@@ -290,6 +292,7 @@ describe("lossless JSON of plugins", function()
     end)
 
     it("keeps the order of keys, and adds new ones behind them", function()
+        -- The key "z" occurs twice. It keeps its first position, and gets its last value.
         local document = lossless.decode('{"z":1.50,"gone":1,"a":1.50,"z":2.50,"list":[1]}')
         assert.equal(2.5, document.z)
         document.gone = nil
@@ -430,7 +433,7 @@ describe("shared values of plugins", function()
             assert.equal(value, open_shared():get("key"))
         end
         assert.is_nil(open_shared("a/other"):get("key"))
-        now = 10
+        now = 10 -- the TTL has passed
         assert.is_nil(open_shared():get("key"))
     end)
 
@@ -456,7 +459,7 @@ describe("shared values of plugins", function()
         assert.equal("10.0.0.0/9", find_ban(reader, "10.127.0.0"))
         assert.is_nil(find_ban(reader, "::1"))
         assert.is_nil(reader:match_network("other", networks.parse_address("10.1.2.3")))
-        writer:set_network("bans", "10.1.2.3/32", nil)
+        writer:set_network("bans", "10.1.2.3/32", nil) -- nil removes the entry
         assert.equal("10.1.2.99/24", find_ban(reader, "10.1.2.3"))
         assert.equal("10.1.2.99/24", reader:get_network("bans", "10.1.2.0/24"))
         assert.is_nil(reader:get_network("bans", "10.1.2.3"))
