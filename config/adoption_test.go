@@ -10,8 +10,9 @@ import (
 	"headgate/gateway/foreign"
 )
 
-// "Adoption" means serving another gateway's objects during a migration. The key "gateways" lists the adopted Gateways, and "policies"
-// replaces their access control with EdgePolicies. The table maps each invalid configuration to a part of its error.
+// "Adoption" means serving the objects of another gateway product during a migration. The key "gateways" lists the adopted Gateways. An
+// entry of "policies" attaches an EdgePolicy to routes, and its field "replaces" names the other product's access rules that the EdgePolicy
+// replaces, such as a Traefik Middleware. The table maps each invalid configuration to a part of its error.
 func TestAdoptionValidation(t *testing.T) {
 	policyReplacing := func(fields string) string { return "policies: [{use: a/b, replaces: [{" + fields + "}]}]" }
 	for text, want := range map[string]string{
@@ -39,8 +40,9 @@ func TestAdoptionValidation(t *testing.T) {
 	}
 }
 
-// A fingerprint is a short hash that users copy into the configuration, so YAML must read it as a string even without quotes.
-// If it could begin with a digit, about one fingerprint in a thousand would be read as a number.
+// A fingerprint is a short hash of a replaced access rule, with which headgate notices later changes of that rule. Users copy it into the
+// configuration, so YAML must read it as a string even without quotes. If it could begin with a digit, about one fingerprint in a thousand
+// would be read as a number.
 func TestAFingerprintNeedsNoQuotes(t *testing.T) {
 	for i := range 5000 {
 		fingerprint := foreign.AnnotationFingerprint("shop", "haproxy.org/allow-list", strconv.Itoa(i))

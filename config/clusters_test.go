@@ -18,8 +18,9 @@ func loadClusters(t *testing.T, text string) (config.Config, error) {
 	return config.Load(file, nil, config.SourceRequired)
 }
 
-// With several clusters, the "home" cluster provides the routes. Its kubeconfig may be set at the top level or in its entry, and Load
-// must fill in the other place. By default, the home cluster gets all traffic.
+// With several clusters, the "home" cluster provides the routes. Its kubeconfig may be set at the top level or in its entry, and Load must
+// fill in the other place. By default, the home cluster gets all traffic: its share has the weight 100, and the other cluster's share is
+// not in use.
 func TestHomeKubeconfigMayBeSetInEitherPlace(t *testing.T) {
 	const green = `{name: green, kubeconfig: /g, namespaces: ["*"]}`
 	for _, text := range []string{

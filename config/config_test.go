@@ -170,7 +170,8 @@ func TestGoodValues(t *testing.T) {
 	}
 }
 
-// TestBadValues compares the complete error messages, because administrators depend on them. "F" stands for the file's path.
+// TestBadValues compares the complete error messages, because administrators depend on them. An error starts with the file and the line, as
+// in "F:1", where "F" stands for the file's path.
 func TestBadValues(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"manifest: [/a]", "F:1: manifest: unknown key: did you mean manifests?"},
@@ -185,6 +186,7 @@ func TestBadValues(t *testing.T) {
 		{"a: b: c", "F:1: not YAML: mapping values are not allowed in this context"},
 		{"manifests: [m]\nproxy:\n\tmode: managed\n", "F:3: not YAML: found character that cannot start any token; indent with spaces, not tabs"},
 		{"stateDir: /s\nproxy: {mode: managed\nlog: {}\n", "F:2: not YAML: did not find expected ',' or '}'"},
+		// In the next two cases, "hunter2" is a secret that the message must not quote.
 		{
 			"stateDir: /s\rvip: {notify: [*hunter2]}",
 			"F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes",
@@ -556,7 +558,7 @@ func TestAHostWithoutIPv6(t *testing.T) {
 	}
 }
 
-// A message omits the key if the flag already has the same name, as with --state-dir and stateDir.
+// A FieldError reads "place: key: message". It omits the key if the place is a flag of the same name, as with --state-dir and stateDir.
 func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 	for _, c := range []struct{ place, key, want string }{
 		{"--manifests", "manifests", "--manifests: m"},
@@ -575,8 +577,9 @@ func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 	}
 }
 
-// One Load must report unknown keys, wrong types and invalid values together, but no error that only follows from another.
-// The expected errors are written as "line key".
+// One Load must report unknown keys, wrong types and invalid values together, but no error that only follows from another. For example, the
+// invalid address "foo" must not also cause the error that both lists of listeners are empty. Each expected error is written as its line
+// number and its key.
 func TestAllMistakesAtOnce(t *testing.T) {
 	file := writeConfigFile(t, "typo: 1\nproxy: {mode: auto, workerConnections: many}\nlisteners: {http: [foo], https: []}\nstateDir: here\n")
 	_, err := Load(file, []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"m"}}}, SourceRequired)
@@ -595,8 +598,8 @@ func TestAllMistakesAtOnce(t *testing.T) {
 	}
 }
 
-// Changes lists the keys that differ between two configurations, and each key's Change says how a new value takes effect.
-// Reloaded returns the configuration after `headgate reload`, in which only the keys that need a restart of the daemon keep their values.
+// Changes lists the keys that differ between two configurations, and each key's Change says how a new value takes effect. Reloaded returns
+// the configuration after `headgate reload`. It has the new values, except for the keys that need a restart of the daemon.
 func TestChangesNameTheKeys(t *testing.T) {
 	old, next := Default(), Default()
 	if got := old.Changes(next); len(got) != 0 {
@@ -657,7 +660,7 @@ func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 			want: "/run/y", found: true,
 		},
 		{text: "runtimeDir: relative\n", want: "", found: false},
-		{text: "runtimeDir: [list]\n", want: "/run/headgate", found: true},
+		{text: "runtimeDir: [list]\n", want: "/run/headgate", found: true}, // a value that is not text is ignored
 	} {
 		got, found := RuntimeDirOf(writeConfigFile(t, c.text), c.overrides)
 		if got != c.want || found != c.found {

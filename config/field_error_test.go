@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// The arguments of the program in vip.notify may be secrets, so Explain must replace that message. The other messages stay as they are.
+// Explain formats a configuration error for the status and the log. Error messages quote the invalid value, and the arguments of the
+// program in vip.notify may be secrets. So Explain must replace that key's message, and leave the other messages as they are.
 func TestExplainQuotesNoValueThatMayBeASecret(t *testing.T) {
 	err := fmt.Errorf("configuration:\n%w", errors.Join(
 		&FieldError{Place: "f:1", Key: "vip.notify[1]", Message: `"--token=sesame" is wrong`},

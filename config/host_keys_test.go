@@ -16,7 +16,7 @@ func TestGroupWideValuesOmitDefaultsAndPerHostKeys(t *testing.T) {
 	c.Proxy.WorkerProcesses = 3
 	c.StateDir = "/srv/state"
 	c.Tracing.CAFile = "/etc/ca.pem"
-	// These keys are group-wide, but an empty list of namespaces equals the default.
+	// These three keys are group-wide. The last one must still be left out, because an empty list of namespaces equals the default.
 	c.SSLRedirect = false
 	c.VIP.Addresses = []string{"192.0.2.10"}
 	c.Namespaces = []string{}

@@ -24,7 +24,7 @@ func TestIngressClassesAreChecked(t *testing.T) {
 			{Name: "a", WatchIngressWithoutClass: true}, {Name: "b", WatchIngressWithoutClass: true},
 		},
 	} {
-		c := Host{NoIPv6: true}.defaults()
+		c := Host{NoIPv6: true}.defaults() // the default configuration with only IPv4 listeners, so nothing listens on 2001:db8::1
 		c.IngressClasses = classes
 		err := c.Check()
 		if want == "" {

@@ -51,6 +51,7 @@ func TestDescriptionsMatchTheComments(t *testing.T) {
 		section := config.FieldByIndex(k.index[:len(k.index)-1]).Type
 		f := config.FieldByIndex(k.index)
 		byKey[k.Name] = comments[section.Name()+"."+f.Name]
+		// A key that only sets the default of an annotation gets a standard description instead of its comment.
 		if annotation := f.Tag.Get("annotation"); annotation != "" {
 			byKey[k.Name] = "Applies to every Ingress without the annotation " + annotation + "."
 		}

@@ -22,6 +22,7 @@ func TestPaths(t *testing.T) {
 		{Key: "bgp.peers.passwordFile", Kind: InputPath, Paths: []string{"/etc/headgate/bgp.password"}},
 		{Key: "vip.notify", Kind: CommandPath, Paths: []string{"/bin/sh", "/opt/notify.sh"}},
 		{Key: "manifests", Kind: InputPath, Paths: []string{"/srv/a", "/srv/b"}},
+		// These two keys have not been set, so their default paths are listed.
 		{Key: "pluginDir", Kind: InputPath, Paths: []string{"/etc/headgate/plugins"}, Default: true},
 		{Key: "runtimeDir", Kind: ManagedPath, Paths: []string{"/run/headgate"}, Default: true},
 	} {
@@ -31,8 +32,9 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// A key that looks as if it names a file must have a PathKind, or `headgate backup` would leave the file out.
-// The test walks through all fields of Config, and judges each by its name and by the struct tags that document it.
+// A key that looks as if it names a file must have a PathKind, or `headgate backup` would leave the file out. A field gets its PathKind
+// from a struct tag such as path:"input". The test walks through all fields of Config, and guesses whether each names a file from its name
+// and from its tags example, default and values.
 func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 	notFiles := []string{"NoTLSRedirectLocations", "NoAuthLocations", "Skip", "ProxyCookiePath"} // these hold URL paths
 	suspiciousName := regexp.MustCompile(`(Files?|Dir|Folder|Paths?|Hooks?|Command|Script|Program)$`)

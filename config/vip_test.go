@@ -10,9 +10,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestGoodVIPs loads valid settings for the virtual IPs (VIPs) and for the group of hosts that shares them.
-// The function beside each YAML text turns the default configuration into the expected result.
-// gossip.cluster and gossip.peers are the former names of gossip.group and gossip.members.
+// TestGoodVIPs loads valid settings for the virtual IPs (VIPs) and for the group of hosts that shares them. The function beside each YAML
+// text turns the default configuration into the expected result. The keys gossip.group and gossip.members also have the older names
+// gossip.cluster and gossip.peers. Both spellings set the Go fields Gossip.Cluster and Gossip.Peers.
 func TestGoodVIPs(t *testing.T) {
 	for _, c := range []struct {
 		yaml string
@@ -44,6 +44,8 @@ func TestGoodVIPs(t *testing.T) {
 		{
 			`vip: {priority: 254, nopreempt: true, preemptDelay: 0s, listen: "10.0.0.1:7000", heartbeat: 10ms, misses: 2, linkHeartbeat: false, ` +
 				`realtime: false, proxyTimeout: 1s, keepFlows: 0s, flowPort: 0, snat: host, notify: [/n, a], metricsListen: ""}`, func(c *Config) {
+				// This replaces the whole struct. So the keys that the YAML sets to zero or false are left out here, and the defaults that remain
+				// (HookTimeout, MoveByGrade and ControlPlane) are repeated.
 				c.VIP = VIP{
 					Priority: 254, NoPreempt: true, Listen: netip.MustParseAddrPort("10.0.0.1:7000"), Heartbeat: Duration(10 * time.Millisecond),
 					Misses:       2,
@@ -76,7 +78,8 @@ func TestGoodVIPs(t *testing.T) {
 	}
 }
 
-// TestBadVIPs checks the first error of each invalid configuration. "F" stands for the file's path.
+// TestBadVIPs checks the first error of each invalid configuration. An error starts with the file and the line, as in "F:1", where "F"
+// stands for the file's path.
 func TestBadVIPs(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"gossip: {cluster: \"a b\"}", `F:1: gossip.cluster: "a b" is not a name: write letters, digits, '.', '-' and '_', such as headgate`},
@@ -222,6 +225,7 @@ func TestBadVIPs(t *testing.T) {
 			}
 		})
 	}
+	// Finally, list one address more than the limit of 64.
 	var many []string
 	for i := range maxVIPs + 1 {
 		many = append(many, fmt.Sprintf("192.0.2.%d", i+1))
@@ -232,6 +236,7 @@ func TestBadVIPs(t *testing.T) {
 	}
 }
 
+// The older names gossip.cluster and gossip.peers must also work in an environment variable and with the flag --set.
 func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
 	t.Setenv("HEADGATE_GOSSIP_CLUSTER", "edge")
 	got, err := Load(writeConfigFile(t, ""), []Override{{Flag: "--set", Key: "gossip.peers", Value: "a,b"}}, SourceOptional)

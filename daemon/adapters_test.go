@@ -15,14 +15,16 @@ import (
 	"headgate/ops/symptoms"
 )
 
-// fragileSource makes a build panic if there are exactly two Ingresses.
+// fragileSource wraps a claim.Source, the part of a build that reads one kind of Kubernetes objects. It makes the build panic if there are
+// exactly two Ingresses.
 type fragileSource struct{ claim.Source }
 
 type fragileReader struct{ claim.Reader }
 
 func (s fragileSource) NewReader() claim.Reader { return fragileReader{s.Source.NewReader()} }
 
-// Read consumes the changes before it panics, so this reader never reports them again. Only a new builder can find them.
+// Read reports the objects that have changed since its previous call. Before it panics, it consumes those changes and discards them, so
+// this reader never reports them again. Only a new builder, with a new reader, can find them.
 func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	if len(s.Ingresses) == 2 {
 		r.Reader.Read(s, func(claim.Key, *claim.Claim) {})
@@ -37,7 +39,7 @@ func TestBuilderIsRenewedAfterAPanic(t *testing.T) {
 	world := composetest.NewWorld() // a fake cluster, to which world.Spec adds objects
 	world.Options.Sources[0] = fragileSource{world.Options.Sources[0]}
 	log := slog.New(slog.DiscardHandler)
-	// loopBuilder wraps the Builder, which turns Kubernetes objects into routes. Its other dependencies are stubs here.
+	// loopBuilder, the type under test, wraps the Builder that turns Kubernetes objects into routes. Its other dependencies are stubs here.
 	builder := &loopBuilder{
 		Builder:        compose.New(world.Options),
 		options:        world.Options,

@@ -10,10 +10,11 @@ import (
 	"headgate/config"
 )
 
-// If the VIP process needs a restart for a BGP change, the reload's report must not list any bgp.* key as applied.
+// After a reload of headgate.yaml, the report lists the applied keys in Reload. If the VIP process needs a restart for a BGP change,
+// markBGPKeysForRestart must move all bgp.* keys from Reload to RestartVIP.
 func TestBGPKeysMoveFromReloadToRestart(t *testing.T) {
 	report := admin.Reconfiguration{Reload: []string{"bgp.advertisements", "bgp.peers", "log.level"}}
-	for range 2 { // A reload may call it twice, which must not duplicate the keys.
+	for range 2 { // One reload may call the function twice, which must not duplicate the keys.
 		markBGPKeysForRestart(&report)
 	}
 	if !slices.Equal(report.Reload, []string{"log.level"}) || !slices.Equal(report.RestartVIP, []string{"bgp.advertisements", "bgp.peers"}) {

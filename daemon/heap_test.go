@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The GC percentage lets the heap grow by 32 MiB, but stays between 20 and 800.
+// gcPercentFor chooses the GC percentage (GOGC) that lets a live heap of the given size grow by 32 MiB, but keeps it between 20 and 800.
 func TestGCPercentForLiveHeapSize(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {

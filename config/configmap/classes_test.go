@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Apply merges headgate.yaml with the ConfigMaps of a snapshot. Its last two arguments are the last good values, which are empty on a
-// new host, and an optional function that verifies values. Restore uses only the saved values, as the daemon does at startup.
+// Apply(file, snapshot, lastGood, verify) merges headgate.yaml with the ConfigMaps of a snapshot. lastGood holds the ConfigMaps' last good
+// values, and is Kept{} on a new host. verify is an optional function, which these tests leave nil. Restore uses only the last good values,
+// as the daemon does at startup. In a result, Config is the common configuration, and Config.OfClass has that of each class.
 
 // configWithClass returns a headgate configuration with two ingress-nginx ConfigMaps. The IngressClass "internal" has its own
 // ConfigMap, edge/internal. All other classes use edge/common.
@@ -47,6 +48,7 @@ func TestConflictingGlobalSettingsAreReported(t *testing.T) {
 			conflicts = append(conflicts, p.Field)
 		}
 	}
+	// hsts-preload conflicts because only the common ConfigMap changes it, and keep-alive because only that of the class does.
 	if got := strings.Join(conflicts, " "); got != "data[block-cidrs] data[hsts-preload] data[keep-alive]" {
 		t.Errorf("want conflicts for block-cidrs, hsts-preload and keep-alive, got %s", got)
 	}
@@ -63,6 +65,8 @@ func TestConflictingGlobalSettingsAreReported(t *testing.T) {
 	if result.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
 		t.Error("the class's keep-alive must not change the global setting")
 	}
+	// Routes inherit their timeouts from the common configuration, which has 90 here. So the class must get the default of 60 back, through a
+	// default value for the annotation.
 	if got := classConfig.ClassAnnotations(result.Config).Values["proxy-read-timeout"]; got != "60" {
 		t.Errorf("the class has the read timeout %q, want the default of 60", got)
 	}
@@ -102,7 +106,8 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 		}
 	}
 
-	kept := Kept{Classes: map[string]Kept{"internal": {}}} // the state that release 0.4 saved if neither ConfigMap existed
+	// Release 0.4 saved these empty values if neither ConfigMap existed. Each round of the loop is one restart.
+	kept := Kept{Classes: map[string]Kept{"internal": {}}}
 	for range 2 {
 		if err := kept.Save(file.StateDir); err != nil {
 			t.Fatal(err)
@@ -118,8 +123,8 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 	}
 }
 
-// The ConfigMap of the class trusts X-Forwarded-For from 10.1.0.0/16, but only the common ConfigMap decides which proxies nginx trusts.
-// The class loses the real client IP unless the common ConfigMap trusts that header from the whole network.
+// In most cases, the ConfigMap of the class trusts X-Forwarded-For from 10.1.0.0/16. But only the common ConfigMap decides which proxies
+// nginx trusts. So the class loses the real client IP, unless the common ConfigMap trusts that header from the whole network.
 func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
 	trustProxies := func(key, network string) map[string]string {
 		return map[string]string{key: "true", "proxy-real-ip-cidr": network}
@@ -133,7 +138,7 @@ func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
 		{trustProxies("use-forwarded-headers", "10.1.0.0/24"), trustForwardedFor, true}, // only a part of the network
 		{trustProxies("use-proxy-protocol", "10.1.0.0/16"), trustForwardedFor, true},    // not the header
 		{trustProxies("enable-real-ip", "10.0.0.0/8"), trustForwardedFor, false},        // the header, from a larger network
-		{trustForwardedFor, nil, false},
+		{trustForwardedFor, nil, false},                                                 // the class does not ask for the header
 	} {
 		common := Apply(configWithClass(), snapshotWithClass(c.common, c.class), Kept{}, nil).Config
 		if lost := common.OfClass["internal"].LosesClientIP(common); lost != c.wantLost {

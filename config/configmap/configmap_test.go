@@ -12,10 +12,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests apply an ingress-nginx ConfigMap to headgate's configuration. Apply also takes and returns the last good values of the
-// ConfigMap (Result.Kept), which replace invalid or unreadable values. Empty last good values represent a first start.
-// The last argument of Apply is an optional function that lets nginx verify the result. Restore rebuilds a result from the last good
-// values alone, as the daemon does after a restart.
+// These tests apply an ingress-nginx ConfigMap to headgate's configuration, with Apply(configuration, snapshot, lastGood, verify).
+//   - lastGood, of the type Kept, holds the ConfigMap's last good values, which replace invalid or unreadable values. Kept{} stands for
+//     a first start. Apply returns the updated values in Result.Kept.
+//   - verify is an optional function that lets nginx check the result.
+//
+// Restore rebuilds a result from the last good values alone, as the daemon does after a restart.
 
 type data = map[string]string
 
@@ -142,8 +144,8 @@ func TestKeysWithoutEffectAreReported(t *testing.T) {
 	expectProblem(t, applyData(data{"main-snippet": "load_module a.so; env A;"}, Kept{}), `"load_module", "env"`)
 }
 
-// The table must have 210 distinct keys: ingress-nginx accepts 196, and still documents 14 that it has dropped.
-// Every mapped setting must be changeable without a restart.
+// Keys must list 210 distinct ConfigMap keys: ingress-nginx accepts 196, and still documents 14 that it has dropped. Each key controls some
+// settings of headgate.yaml, and all of those must be changeable without a restart.
 func TestKeyTableIsCompleteAndReloadable(t *testing.T) {
 	if len(Keys()) != 210 || len(keysByName()) != 210 {
 		t.Errorf("%d keys with %d names", len(Keys()), len(keysByName()))
@@ -157,6 +159,7 @@ func TestKeyTableIsCompleteAndReloadable(t *testing.T) {
 	}
 }
 
+// The test sets all keys to the same odd value. The configuration must stay valid, and must be the same after a restart.
 func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 	for _, value := range []string{"-1", "0", "true", ",", "99999999999999999999", "a b", "a\";\n}", "${", "~(", "NaN"} {
 		values := data{}
@@ -173,9 +176,11 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 	}
 }
 
-// An invalid access restriction must not be ignored. The valid entries of a list still apply, and an allow-list without any becomes
-// 0.0.0.0/32, which matches no client. Each case passes its last good values on to the next. This checks that a fail-closed substitute
-// is not stored as a good value: otherwise the second case would also give 0.0.0.0/32.
+// An invalid access restriction must not be ignored. The valid entries of a list still apply. An allow-list without any valid entry becomes
+// 0.0.0.0/32, which matches no client.
+//
+// Each case passes its last good values on to the next case. If the substitute 0.0.0.0/32 of the first case were wrongly stored as a good
+// value, the second case would also give 0.0.0.0/32.
 func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
@@ -185,6 +190,7 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"},
 		{proxyRealIPCIDR, "x", "trustedProxies", "[0.0.0.0/32]"},
 	} {
+		// proxy-real-ip-cidr, the key of the last case, needs use-forwarded-headers.
 		result := applyData(data{c.key: c.value, "use-forwarded-headers": "true"}, lastGood)
 		if got := result.Config.Text(c.setting); got != c.want {
 			t.Errorf("%s: %q gives %s, want %s", c.key, c.value, got, c.want)
@@ -228,12 +234,14 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	if len(result.Config.Block.CIDRs) != 1 {
 		t.Errorf("want the saved value of block-cidrs, got %v", result.Config.Block.CIDRs)
 	}
+	// ReplaceUnreadablePorts returns the snapshot with the saved data in place of the unreadable ConfigMap of TCP services.
 	withSavedPorts := result.Kept.ReplaceUnreadablePorts(unreadable)
 	if withSavedPorts.ConfigMap(tcp.Key).Data["25"] == "" {
 		t.Errorf("the saved TCP port 25 is missing: %+v", result.Kept)
 	}
 	expectProblem(t, result, "its last values apply")
 	expectProblem(t, result, "its last ports are served")
+	// Finally, damage the file of the saved values.
 	if err := os.WriteFile(File(c.StateDir), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +252,8 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 
 func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
 	expectProblem(t, applyData(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
-	// proxy-set-headers names a second ConfigMap with request headers. Each of these header values is unsafe, and must be reported.
+	// proxy-set-headers names a second ConfigMap with request headers. Each key of this table is an unsafe header value, and maps to a part of
+	// the message that must report it.
 	for value, wantMessage := range map[string]string{
 		"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host",
 	} {
@@ -270,7 +279,8 @@ func TestGlobalSnippets(t *testing.T) {
 	expectProblem(t, applyData(brokenDeny, lastGood), "its last good value applies")
 }
 
-// The same rule applies when only nginx can detect the mistake, here an invalid regular expression. verify stands in for nginx.
+// As in TestGlobalSnippets, a broken snippet is replaced by its last good version. Here, only nginx can detect the mistake, an invalid
+// regular expression. verify stands in for nginx.
 func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 	const good, bad = "deny 192.0.2.1;", `if ($uri ~ "(") { return 403; }`
 	verify := func(c config.Config) error {

@@ -7,6 +7,7 @@ import (
 	"headgate/config"
 )
 
+// keysForRestart returns the changed keys that take effect only after a restart of the VIP process. The log level is not such a key.
 func TestAnAddedAddressNeedsARestart(t *testing.T) {
 	running := config.Default()
 	running.VIP.Addresses = []string{"192.0.2.10"}

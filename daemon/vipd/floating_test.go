@@ -26,13 +26,14 @@ func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
 	}
 }
 
-// Each host publishes a line of metadata by gossip. The word "hook" in it means that the host has a command that moves floating IPs.
+// Each host publishes a line of metadata by gossip: its heartbeat port, some flags, and its addresses. The flag "hook" means that the host
+// has a command that moves floating IPs.
 func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
 	const defaultHeartbeatPort = 7947
 	for meta, lacksHook := range map[string]bool{
 		"vip=7947 policies 192.0.2.1":      true, // as release 0.3 writes it
 		"vip=7947 policies hook 192.0.2.1": false,
-		"":                                 false, // unknown metadata: a drain must assume a hook and wait for it
+		"":                                 false, // without metadata, the host may have a hook, so a drain must wait for that hook
 	} {
 		if got := parseMember(gossip.Member{Meta: []byte(meta)}, defaultHeartbeatPort).lacksHook; got != lacksHook {
 			t.Errorf("%q: lacksHook is %t", meta, got)

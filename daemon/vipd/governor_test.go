@@ -36,6 +36,7 @@ func TestGovernor(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	// A demoted thread has the scheduling policy SCHED_BATCH. demotionTime is how long the governor leaves it that way.
 	demoted := func() bool { return len(threadsWithScheduling(&unix.SchedAttr{Policy: unix.SCHED_BATCH})) > 0 }
 	for range 3 {
 		for !demoted() { // this busy loop is the CPU load

@@ -20,10 +20,12 @@ type daemonPhase struct {
 	want     grade.Grade // the host's grade at the end of the phase
 }
 
-// A host's grade is its health level in the election of VIP owners. The grade must stay Current during a quick restart of the daemon,
-// and be Stale if the daemon stays down or cannot sync with Kubernetes.
+// A host's grade is its health level in the election of VIP owners. The grade must stay Current during a quick restart of the daemon. It
+// must be Stale if the daemon stays down, or cannot sync with Kubernetes.
+//
 // The daemon may be unreachable for 8 s, and may then take one minute for its first sync. The durations below lie on either side of these
-// limits. The fact Starting means that the first sync is pending, and SourceUnreadable means that the daemon cannot read Kubernetes.
+// limits. After a boot there is no such allowance, so the host is Stale until its first sync. The fact Starting means that the first sync
+// is pending, and SourceUnreadable means that the daemon cannot read Kubernetes.
 func TestGradeFollowsTheDaemon(t *testing.T) {
 	starting := []grade.Fact{grade.Starting}
 	current := daemonPhase{duration: 2 * time.Second, want: grade.Current}
@@ -46,7 +48,8 @@ func TestGradeFollowsTheDaemon(t *testing.T) {
 	}
 }
 
-// runPhases runs a grader against a fake daemon, and checks the grade after each phase. It must be called inside synctest.Test.
+// runPhases runs a grader, the part of the VIP process that follows the daemon's reports, against a fake daemon. It checks the grade after
+// each phase, and must be called inside synctest.Test.
 func runPhases(t *testing.T, phases []daemonPhase) {
 	var phase atomic.Pointer[daemonPhase]
 	var got atomic.Value

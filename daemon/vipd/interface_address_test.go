@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// An interface is unreachable without a host address. If it loses its address, it keeps its VIPs for a grace period. An interface
-// that never had an address gets no grace period.
+// The VIPs of an interface are unreachable while the interface lacks the host's own IP address. If the interface loses that address, it
+// keeps its VIPs for a grace period (unreachableGrace). An interface that never had the address gets no grace period. Each step of the
+// table is one check of the interface, at the time elapsed.
 func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 	start := time.Now()
 	var state unreachableState
@@ -16,7 +17,7 @@ func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 	}{
 		{0, true, false}, // no address from the start
 		{time.Second, false, false},
-		{time.Hour, true, true}, // the period starts now, however long ago the last check was
+		{time.Hour, true, true}, // the period starts at this check, however long ago the previous check was
 		{time.Hour + time.Second, true, true},
 		{time.Hour + time.Second, false, false},
 		{2 * time.Hour, true, true},

@@ -10,9 +10,11 @@ import (
 	"headgate/config"
 )
 
-// The port check of "headgate doctor" runs on host a. The webhook listens on the VIP 192.0.2.10, which host b owns, and the metrics
-// listen on a private address of host a. Both ports must also be targets on b's own address, because host a does not know on
-// which address host b listens.
+// daemonTargets lists the addresses at which the port check of "headgate doctor" may try the daemon's ports. Here, the check runs on host
+// a. The webhook listens on the VIP 192.0.2.10, which host b owns, and the metrics listen on a private address of host a.
+//
+// The webhook is tried at the VIP, and also at a's own address, which shows whether the port will be open after a failover. Both ports must
+// also be targets at b's own address, because host a does not know on which address host b listens.
 func TestDoctorTriesThePortsOfTheDaemon(t *testing.T) {
 	c := config.Default()
 	c.Webhook.Listen = "192.0.2.10:9443"

@@ -7,6 +7,9 @@ import (
 	"headgate/api/vipclient"
 )
 
+// The port check of `headgate doctor` may not have the time to try all ports, so pendingAttempts sorts them by the importance of their use.
+// The ports on which the hosts talk to each other come first. The ports of services, which a process or the kernel serves, come last. The
+// test passes the attempts in the reverse order.
 func TestPortsBetweenHostsAreTriedFirst(t *testing.T) {
 	want := []vipclient.Use{
 		vipclient.BetweenHosts, vipclient.OwnListener, vipclient.Webhook, vipclient.RemoteMetrics, vipclient.InProcess, vipclient.InKernel,

@@ -34,7 +34,7 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 				}
 				return healthyProxyState(), nil
 			}
-			noEarlierProbeOverdue := func() bool { return false }
+			noEarlierProbeOverdue := func() bool { return false } // an overdue ping would shorten the check's timeout
 			if got := p.checkOnce(t.Context(), noEarlierProbeOverdue); got.Ready != c.wantReady {
 				t.Errorf("%s: got %+v", name, got)
 			}

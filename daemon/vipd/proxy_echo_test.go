@@ -27,6 +27,7 @@ type fakeWorker struct {
 	closed        chan struct{}
 }
 
+// open stands in for the connection to nginx's echo endpoint. Opening that connection also sends the first echo.
 func (w *fakeWorker) open(context.Context) (echoer, error) {
 	w.requests = make(chan struct{}, 1)
 	w.closed = make(chan struct{})
@@ -36,6 +37,7 @@ func (w *fakeWorker) open(context.Context) (echoer, error) {
 func (w *fakeWorker) Ping() error { w.requests <- struct{}{}; return nil }
 func (w *fakeWorker) Close()      { close(w.closed) }
 
+// AwaitReply returns nil once the worker has responded to a ping. If the worker hangs, it blocks until the connection is closed.
 func (w *fakeWorker) AwaitReply() error {
 	if w.responsesLeft == 0 && w.finalErr != nil {
 		return w.finalErr
@@ -57,7 +59,7 @@ func newEchoCheck(w *fakeWorker) *proxyCheck {
 	p := newTestProxyCheck(&fakeProxy{state: healthyProxyState()}, hung)
 	p.luaBuild = "build" // the version of the Lua code in nginx
 	p.dialEcho = w.open
-	p.every = func(ctx context.Context, period time.Duration, f func()) error {
+	p.every = func(ctx context.Context, period time.Duration, f func()) error { // the ticker that sends the echoes
 		for {
 			select {
 			case <-ctx.Done():
@@ -79,7 +81,7 @@ func TestWhenAnEchoSessionEnds(t *testing.T) {
 		veto           string // a reason why this host must not serve
 		wantDuration   time.Duration
 		wantOverdue    bool // an echo is unanswered at the end
-		workersChanged bool
+		workersChanged bool // the last poll found other workers, so the state must be polled again soon
 	}{
 		"the state is due":    {worker: fakeWorker{responsesLeft: 1000}, wantDuration: maxStatePollInterval},
 		"new workers":         {worker: fakeWorker{responsesLeft: 1000}, wantDuration: echoInterval, workersChanged: true},
@@ -104,7 +106,8 @@ func TestWhenAnEchoSessionEnds(t *testing.T) {
 	}
 }
 
-// A build of the Lua code that does not support echoes gets no more of them until nginx loads another build.
+// A build of the Lua code that does not support echoes gets no more of them until nginx loads another build. runEchoSession returns nil if
+// it has not started a session.
 func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newEchoCheck(&fakeWorker{finalErr: luapush.ErrNoEcho})
@@ -122,8 +125,8 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	})
 }
 
-// The worker hangs after its echo at 100 ms. If all workers hang, the check must notice it as quickly as it would with polls alone. If
-// another worker still responds, nginx stays healthy.
+// The worker that gets the echoes hangs after its third response, at 100 ms. If all workers hang, the check must notice that as quickly as
+// it would with polls alone. If another worker still responds to the poll, nginx stays healthy.
 func TestAHungWorker(t *testing.T) {
 	const lastEcho = 2 * echoInterval
 	const noResponse = -1
@@ -173,6 +176,7 @@ func TestALateEchoRestoresTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answered atomic.Bool
 		time.AfterFunc(10*time.Millisecond, func() { answered.Store(true) })
+		// The overdue echo arrives after 10 ms. The poll takes 90 ms, which is more than the shortened timeout, but less than the full one.
 		p := newTestProxyCheck(&fakeProxy{state: healthyProxyState(), delay: 90 * time.Millisecond}, hung)
 		echoIsOverdue := func() bool { return !answered.Load() }
 		h := p.checkOnce(t.Context(), echoIsOverdue)

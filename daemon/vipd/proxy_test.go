@@ -56,7 +56,8 @@ func newTestProxyCheck(f *fakeProxy, cause stallCause) *proxyCheck {
 	}
 }
 
-// The VIP process checks nginx, so that the host gives up its virtual IPs when it cannot serve. Each case runs one such check.
+// The VIP process checks nginx, so that the host gives up its virtual IPs when it cannot serve. Each case runs one such check. The four
+// values of a case are in the order of the struct's fields.
 func TestProxyHealth(t *testing.T) {
 	for name, c := range map[string]struct {
 		proxy        fakeProxy
@@ -108,7 +109,7 @@ func TestProxyHealth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
-				noPingOverdue := func() bool { return false }
+				noPingOverdue := func() bool { return false } // an overdue ping would shorten the check's timeout
 				got := newTestProxyCheck(&c.proxy, c.cause).checkOnce(t.Context(), noPingOverdue)
 				if got != c.want || time.Since(begin) != c.wantDuration {
 					t.Errorf("%+v after %s, want %+v after %s", got, time.Since(begin), c.want, c.wantDuration)
@@ -118,7 +119,8 @@ func TestProxyHealth(t *testing.T) {
 	}
 }
 
-// The check runs for four seconds. In second 1 a name conflict forbids the host to serve, and in second 2 nginx hangs.
+// The check runs for four seconds, counted from 0. In second 1, a name conflict forbids the host to serve, and in second 2, nginx hangs.
+// The check polls many times per second, but must report each state only once.
 func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()

@@ -10,14 +10,15 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// The relay is the process that proxies TCP and UDP streams. It counts as lost only if it has run before, no longer responds, and
-// streams are still configured, which the existence of the file paths.Streams shows.
+// relayCheck watches the stream process (package relay), which proxies TCP and UDP streams. That process counts as lost only if it has run
+// before, has stopped responding, and is still needed. It is needed as long as the file paths.Streams exists.
 func TestRelayCheck(t *testing.T) {
 	dir := t.TempDir()
 	paths := assemble.Paths{ProxyDir: dir, Streams: dir + "/streams.json"}
 	var check relayCheck
 	const lost, notLost = true, false
-	// expect polls often enough to detect a failure, and checks the result. setupErr is the result of the step that led to this state.
+	// expect polls often enough to detect a failure, and checks the result. Its argument setupErr is the error of the step that has set up the
+	// state, and must be nil.
 	expect := func(when string, setupErr error, wantLost bool) {
 		t.Helper()
 		for range maxRelayFailures {

@@ -16,10 +16,12 @@ type fakeProcess struct {
 	longestRun time.Duration // the longest run without a pause
 }
 
+// throttle returns a throttle that reads the fake clocks, and whose pauses advance them instead of sleeping.
 func (p *fakeProcess) throttle() *throttle {
 	return &throttle{clock: func() (time.Duration, time.Duration) { return p.now, p.used }, sleep: p.idle}
 }
 
+// idle lets d pass without using the CPU. This counts as a pause only if d is at least pauseLength.
 func (p *fakeProcess) idle(d time.Duration) {
 	p.now += d
 	if d >= pauseLength {

@@ -266,6 +266,7 @@ func TestCommands(t *testing.T) {
 	if s.Host != "edge1" || s.VIPs[0].Owner != "edge1" {
 		t.Errorf("want edge1 as both the host and the VIP's owner: %+v", s)
 	}
+	// s.Counts counts the transitions of the VIPs by state and reason.
 	if last := s.Counts[len(s.Counts)-1]; last.Count != 1 {
 		t.Errorf("the last transition counter is %+v, want a count of 1", last)
 	}
@@ -297,6 +298,7 @@ func TestCommands(t *testing.T) {
 			t.Errorf("%s %+v: %q, want %q", step.command, step.args, got, step.want)
 		}
 	}
+	// drain creates this file, and undrain must have removed it.
 	if _, err := os.Stat(paths.Drained); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the drain marker file still exists: %v", err)
 	}
@@ -323,8 +325,9 @@ func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	}
 }
 
-// The addresses get a long lifetime while no other host could take them over, and a marker file records this. Cleanup must then leave
-// them in place. With the usual short lifetime, it removes them.
+// The addresses of the VIPs normally have a short lifetime in the kernel. They get a long lifetime while no other host could take them
+// over, and a marker file records this. Cleanup, which runs after the process has ended, must then leave the addresses in place. With the
+// short lifetime, it removes them.
 func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
@@ -396,7 +399,7 @@ func TestHooksThatFail(t *testing.T) {
 			<-h.queue
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
+		cancel() // run still delivers the queued transition before it returns
 		if err := h.run(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -461,6 +464,7 @@ func TestParseMember(t *testing.T) {
 	}
 }
 
+// unitStatusText returns the status line that `systemctl status` shows for the VIP process.
 func TestUnitStatusText(t *testing.T) {
 	s := healthyStatus().Status
 	if got, want := unitStatusText(s), "owns 1 of 2 VIPs (192.0.2.10); 1 other hosts"; got != want {

@@ -9,6 +9,7 @@ import (
 )
 
 // Several owners, such as namespaces, share a capacity. Small demands are met in full, and the large demands split the rest equally.
+// ShareLimit returns the most that one owner may use, or Unlimited if all demands can be met.
 func TestShareLimit(t *testing.T) {
 	for _, c := range []struct {
 		demands  []int64
@@ -37,8 +38,8 @@ func TestShareLimit(t *testing.T) {
 // An item that does not fit into its owner's share is "closed": a cheaper placeholder responds with an error instead.
 // If not even the placeholder fits, the item is omitted.
 //
-// In the second case, b needs 2 of the capacity of 10, which leaves 8 for a. Serving one item of a and closing two costs 4+1+1 = 6.
-// Serving two would cost 4+4+1 = 9, so the verdicts are "0 0 1 1".
+// For example, in the second case, owner b needs 2 of the capacity of 10, which leaves 8 for owner a. Serving one item of a and closing its
+// other two costs 4+1+1 = 6. Serving two would cost 4+4+1 = 9, which is too much. So the verdicts are "0 0 1 1".
 func TestDivide(t *testing.T) {
 	for name, c := range map[string]struct {
 		items    string // "owner size closedSize" for each item, oldest first

@@ -8,18 +8,19 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A Service runs in two clusters: "blue" with one pod, and "green" with 30 pods. The 1021 slots of the kernel's hash table must be
-// divided by the weight and health of the clusters, regardless of their numbers of pods.
-// A standby cluster gets traffic only if no cluster with a weight has a usable pod.
+// A Service runs in two clusters: "blue" with one pod, and "green" with 30 pods. The kernel picks the pod for a connection from a hash
+// table with 1021 slots. The slots must be divided by the weight and health of the clusters, regardless of their numbers of pods. A standby
+// cluster gets traffic only if no cluster with a weight has a usable pod.
 func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 	type share = model.ClusterShare
 	key := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for name, c := range map[string]struct {
 		blue, green share
 		bluePod     model.Peer // healthy by default
-		// wantSlots is the number of slots that {refuse connections, lead to blue, lead to green}.
+		// wantSlots holds three counts: the empty slots, which refuse connections, the slots of blue, and the slots of green.
 		wantSlots [3]int
-		// keepsBlue says whether blue's pod remains a peer, so that it keeps its UDP flows and its clients with affinity.
+		// keepsBlue says whether blue's pod remains an endpoint of the Service. It then keeps its UDP flows and its clients with session
+		// affinity, even if it has no slot.
 		keepsBlue bool
 	}{
 		"weights": {
@@ -51,6 +52,7 @@ func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 			wantSlots: [3]int{1021, 0, 0}, keepsBlue: true,
 		},
 	} {
+		// Blue's pod listens on port 1, and green's pods on port 2.
 		c.bluePod.Address = addrPort("10.0.0.1:1")
 		upstream := &model.Upstream{ID: "a", Peers: []model.Peer{c.bluePod}, Clusters: &model.Clusters{Shares: []share{c.blue, c.green}}}
 		for i := range 30 { // Cluster is an index into Shares, so 1 is green
@@ -58,7 +60,7 @@ func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 		}
 		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: upstream.ID}
 		service := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(upstream)}).Services[key]
-		// The port is the index: 0 for an empty slot, 1 for blue's pod, and 2 for green's pods.
+		// Count the slots by the port of their pod: 0 for an empty slot, 1 for blue, and 2 for green.
 		var slots [3]int
 		for _, peer := range service.Slots() {
 			slots[peer.Port()]++

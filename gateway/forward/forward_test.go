@@ -43,7 +43,8 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 }
 
 // A port that a local process serves needs kernel rules only if its address can move between hosts, or if the kernel must check source
-// ranges. Here, 192.0.2.1 comes from an address pool, and 192.0.2.100 is a configured virtual IP.
+// ranges. Here, two addresses can move: 192.0.2.1 comes from an address pool, and 192.0.2.100 is a configured virtual IP. Sources lists the
+// allowed client ranges, where nil allows all clients.
 func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 	for _, c := range []struct {
 		stream model.Stream
@@ -145,7 +146,8 @@ func TestSlotsFollowTheWeights(t *testing.T) {
 	}
 }
 
-// Removing one of ten peers may change at most a fifth of the hash table. The checksum guards against changes to the algorithm.
+// Removing one of ten peers may change at most a fifth of the hash table. The checksum pins the table for ten peers, because hosts of
+// different releases must choose the same peer for a connection.
 func TestSlotsAreStable(t *testing.T) {
 	before := serviceWithPeers(10).Slots()
 	moved := 0

@@ -9,9 +9,9 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A port has four weighted backends: "a" with 2 pods, "b" with a variable number, one without pods, and one that does not exist.
-// The 1021 slots of the kernel's hash table must be divided by weight alone, with at least one slot for each backend.
-// The slots of the last two backends stay empty, and refuse their connections.
+// A port has four weighted backends: "a" with 2 pods, "b" with a variable number of pods, one without pods, and one that does not exist.
+// The kernel picks the pod for a connection from a hash table with 1021 slots. The slots must be divided by weight alone, with at least one
+// slot for each backend. The slots of the last two backends stay empty, and refuse their connections.
 func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 	upstream := func(id model.UpstreamID, port, pods int) *model.Upstream {
 		u := &model.Upstream{ID: id}
@@ -21,6 +21,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		return u
 	}
 	key := Key{addrPort("192.0.2.1:80"), model.TCP}
+	// plan returns the kernel's service for the port. The weights are those of the four backends, in the order above.
 	plan := func(podsOfB int, weights [4]uint32) *Service {
 		stream := &model.Stream{Address: key.Address, Transport: key.Transport}
 		for i, id := range []model.UpstreamID{"a", "b", "empty", ""} {
@@ -38,7 +39,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		weights [4]uint32
 		want    [3]int // the number of slots by port: 0 for an empty slot, 1 for "a", 2 for "b"
 	}{
-		{weights: baseWeights, want: [3]int{306, baseSlotsOfA, 11}}, // 10% + 20% empty, 69% and 1%
+		{weights: baseWeights, want: [3]int{306, baseSlotsOfA, 11}}, // 30% are empty (10% + 20%), "a" has 69%, and "b" has 1%
 		{weights: [4]uint32{1_000_000, 1, 1, 1}, want: [3]int{2, 1018, 1}},
 		{weights: [4]uint32{1, 1, 1, 1_000_000}, want: [3]int{1019, 1, 1}},
 	} {
@@ -53,6 +54,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		if err := service.Validate(); err != nil {
 			t.Errorf("weights %v: the service is invalid: %v", c.weights, err)
 		}
+		// Equal must notice a change of the weights.
 		wantEqual := c.weights == baseWeights
 		if got := service.Equal(plan(100, baseWeights)); got != wantEqual {
 			t.Errorf("weights %v: comparing with the base weights gives Equal = %t, want %t", c.weights, got, wantEqual)
@@ -66,6 +68,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		t.Error("pods of one backend have moved slots of another")
 	}
 
+	// Slots must follow a direct change of the service's list of pods (Peers).
 	removed := service.Peers[0].Address
 	service.Peers = service.Peers[1:]
 	if slices.Contains(service.Slots(), removed) {

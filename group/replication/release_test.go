@@ -33,8 +33,8 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 }
 
-// The sample has a TLS session ticket key and a session affinity binding of a client to a pod. In both, the number is the TTL in seconds.
-// A ticket key has 80 bytes, and begins with its 16-byte name.
+// The sample has two records. One is a TLS session ticket key, which has 80 bytes and begins with its 16-byte name. The other binds a
+// client to a pod, for session affinity. In both, amount is the TTL in seconds.
 func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
 	const keyName = "0123456789abcdef"
 	want := []record{

@@ -92,8 +92,9 @@ func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err er
 	return w.Body.Bytes(), nil
 }
 
-// recordUsage queues a record, as the proxy does when a client uses a limit. A record has two numbers: the amount used, and a time.
-// For a rate, that is how long the record stays valid, here 60,000 ms.
+// recordUsage queues a record, as the proxy does when a client uses a limit. amount is how much of the limit the client has used. In a rate
+// record, timeLimit is how long the record stays valid, here 60,000 ms. In a quota record, it is the end of the quota's period, which the
+// fake proxy ignores.
 func (h *host) recordUsage(k recordKind, key string, amount uint32) {
 	h.net.withLock(func() {
 		h.queue = (&record{kind: k, key: key, amount: amount, timeLimit: 60_000}).appendTo(h.queue)
@@ -130,7 +131,8 @@ func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 	return nil
 }
 
-// ListRecords returns the page of local quotas that follows the key in cursor. It stops 100 bytes before a message is full.
+// ListRecords implements Proxy. It returns one page of this host's quotas, starting after the key in cursor. The page ends 100 bytes before
+// a message would be full. next is the cursor for the following page.
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
@@ -172,7 +174,8 @@ func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 	})
 }
 
-// The first count must arrive within one sending interval (a round), because until then a client can use its whole burst on every host.
+// A round is the time between two messages to the same host. The first count must arrive within one round, because until then a client can
+// use its whole burst on every host.
 func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
@@ -234,8 +237,9 @@ func TestOlderReleaseIsRarelyRetried(t *testing.T) {
 	})
 }
 
-// Host a has far more records than fit into a message, and 1000 more quotas than fit into its queue.
-// The heaviest client must be sent first. The dropped quotas must still arrive, because b then fetches a's full list of quotas.
+// The queue of host a holds maxPending records of each kind. The test gives it 1000 more quota records than that, and far more rate records
+// than fit into one message. The rate record with the highest amount ("heavy") must be sent first. The 1000 dropped quotas must still
+// arrive, because b then fetches a's full list of quotas.
 func TestQueueOverflowPrioritizesHeavyClientsAndRecoversQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)

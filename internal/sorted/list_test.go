@@ -51,7 +51,8 @@ func TestListBehavesLikeAMap(t *testing.T) {
 		patch := map[sorted.Key]*pod{}
 		for range random.IntN(12) {
 			number := random.IntN(keys)
-			want[number] = nil // In a patch, nil removes the element. That happens in a third of the changes.
+			// A third of the changes leave the value nil, which in a patch removes the element. The others add or replace the element.
+			want[number] = nil
 			if random.IntN(3) > 0 {
 				want[number] = &pod{Number: number, Version: version}
 			}
@@ -59,6 +60,7 @@ func TestListBehavesLikeAMap(t *testing.T) {
 		}
 		list = list.Patch(patch)
 
+		// Derive the expected elements and the expected changes from the map.
 		var elements []*pod
 		var changes [][2]*pod
 		for number := range keys {
@@ -112,6 +114,7 @@ func TestOneChangeReadsFewKeys(t *testing.T) {
 func TestLoopsCanEndEarly(t *testing.T) {
 	list := sorted.Of(&pod{Number: 3}, &pod{Number: 1}, &pod{Number: 2})
 	var seen []int
+	// Compared with an empty list, every pod is a removal.
 	for old := range list.Changes(sorted.List[*pod]{}) {
 		seen = append(seen, old.Number)
 		if old.Number == 2 {

@@ -15,14 +15,15 @@ import (
 	"headgate/migrate/products"
 )
 
-// These tests check how a migration builds a GitOps repository that uses Kustomize, Flux or Argo CD. Each repository is written as a
-// txtar archive, in which a line "-- name --" starts a file.
+// These tests check how a migration builds a GitOps repository that uses Kustomize, Flux or Argo CD. Each repository is written as a txtar
+// archive, in which a line "-- name --" starts a file.
+
+// readArchive builds such a repository, and returns a line for each finding and each resulting object.
 //
-// readArchive builds such a repository, and returns a line for each finding and each resulting object. A finding starts with its
-// level: "alike" (a mere note), "different" (the behaviour changes) or "notServed".
-// An object's line starts with "unreliable" if its build has failed, so that
-// its routes fail closed, and otherwise with "object". An example is "object IngressRoute test/web from site.yaml:3 {…}", which has the
-// kind, the name, the source file and line, and the JSON.
+// A finding's line starts with its level: "alike" (a mere note), "different" (the behaviour changes) or "notServed".
+//
+// An object's line has the kind, the name, the source file and line, and the JSON, as in "object IngressRoute test/web from site.yaml:3
+// {…}". If the object's build has failed, its routes must fail closed, and the line starts with "unreliable" instead of "object".
 func readArchive(archive string) string {
 	files := &gitops.Files{Namespace: "default"}
 	for _, file := range txtar.Parse([]byte(archive)).Files {
@@ -89,8 +90,9 @@ patches:
 	expectOutput(t, site+"- {target: {group: other.io}, "+remove+"}\n- {target: {version: v2}, "+remove+"}", "of-prod", "of-test")
 }
 
-// Flux includes all manifests below such a folder. Its namespace, component, patch and variable APP must be applied. The undefined
-// variable DOMAIN must stay as it is, and so must the ConfigMap that opts out of substitution.
+// The folder apps/shop has no kustomization.yaml, so Flux includes all manifests below it. The Flux Kustomization's namespace, component,
+// patch and variable APP must be applied. The undefined variable DOMAIN must stay as it is, and so must the ConfigMap that opts out of
+// substitution.
 func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
 	const spec = `{path: ./apps/shop, targetNamespace: shop, components: [../../login], postBuild: {substitute: {APP: cart}},
 		patches: [{target: {kind: IngressRoute}, patch: '[{"op": "replace", "path": "/spec/host", "value": "${APP}.${DOMAIN}"}]'}]}`
@@ -157,6 +159,8 @@ func TestTheBaseOfAnOverlayWithInvalidYAMLFailsClosed(t *testing.T) {
 	expectOutput(t, base+"-- prod/kustomization.yaml --\nresources: [../base]\npatches: [", "!object IngressRoute")
 }
 
+// The folder "cluster" cannot be built, because its patch is missing. It contains the Flux Kustomization "shop", so the route of that child
+// is unreliable too.
 func TestTheChildrenOfAFailedBuildFailClosed(t *testing.T) {
 	expectOutput(t, "-- cluster/kustomization.yaml --\n{resources: [shop.yaml], patches: [{path: gone.yaml}]}\n-- cluster/shop.yaml --\n"+
 		fmt.Sprintf(flux, "shop", "{path: ./apps/shop}")+"-- apps/shop/route.yaml --\n"+route,

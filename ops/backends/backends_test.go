@@ -16,7 +16,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// fakeProxy returns fixed live states of upstreams, or err if that is set.
+// fakeProxy returns fixed live states of upstreams, or err if that is set. views holds the endpoints of single upstreams by upstream ID,
+// and overview holds the summary of all upstreams.
 type fakeProxy struct {
 	views    map[string]luapush.UpstreamPeers
 	overview luapush.Overview
@@ -47,7 +48,7 @@ func configuredUpstreams() []*model.Upstream {
 		{ID: "blog/web/80"},
 		{ID: "shop/web/80", Peers: []model.Peer{down("10.0.0.1:80"), draining("10.0.0.2:80")}},
 		{ID: "shop/web/80#0a1b", Peers: []model.Peer{healthy("10.0.0.1:80")}},
-		// unused so far, and so missing from the proxy's overview
+		// This upstream has had no request so far, and so is missing from the proxy's overview.
 		{ID: "shop/web2/80", Peers: []model.Peer{down("10.0.0.9:80")}},
 	}
 }
@@ -75,7 +76,8 @@ func TestHandler(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatal(err)
 	}
-	// The proxy still knows "gone/x/1", but it is no longer configured, so it must not be listed.
+	// The counts Peers, Draining and Down come from configuredUpstreams. Ejected, InFlight and Panic come from the proxy's overview. The proxy
+	// still knows "gone/x/1", but that upstream is not configured, so it must not be listed.
 	want := List{Revision: 5, Upstreams: []Upstream{
 		{Upstream: "blog/web/80"},
 		{Upstream: "shop/web/80", Peers: 2, Draining: 1, Down: 1, Ejected: 1, InFlight: 3, Panic: true},
@@ -84,6 +86,7 @@ func TestHandler(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
+	// The parameter upstream takes a whole ID, or an ID without its port. "shop/we" is neither.
 	for _, c := range []struct {
 		query  string
 		status int

@@ -27,10 +27,12 @@ func (ejectingProxy) Overview(context.Context) (luapush.Overview, error) {
 	return luapush.Overview{}, errors.New("away")
 }
 
-// The pods get the addresses 10.0.0.1 and up, and the proxy balances over the first three. "failing" is ejected, "sick" fails its
-// health check, "far" is unreachable, and "starting" is not ready. Every state but "up" must come with a reason, and failing pods are
-// listed first.
+// The pods get the addresses 10.0.0.1 and up, and only the first three are endpoints of the upstream. The pod "failing" has the address
+// that ejectingProxy has ejected. "sick" fails its health check. "far" is ready, but the proxy does not connect to it. "starting" is not
+// ready. Every state but "up" must come with a reason, and the pods in the worst state must be listed first.
 func TestPodsHaveStateAndReason(t *testing.T) {
+	// Pods combines three views of the Service. slice has the pods as Kubernetes lists them, backend has the pods that could serve the
+	// Service's port, and upstream has the endpoints that the proxy uses.
 	upstream := &model.Upstream{ID: "shop/web/80"}
 	backend := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: upstream.ID}}
 	slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}}
@@ -80,7 +82,8 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
-	// withPod adds a backend with the pod to built, and returns the objects of the pod's cluster.
+	// withPod adds a backend with one pod at the shared address to built. It returns the cluster's objects, in which that pod has the given
+	// name.
 	withPod := func(clusterName, name string) *snapshot.Snapshot {
 		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: clusterName}
 		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: pod}}})

@@ -36,7 +36,7 @@ var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 // tests edit the manifests and check what Compare reports.
 //
 // The daemon pushes its routing state to nginx as JSON objects. A pointer is the key of such an object, such as "host/shop.test".
-// state.State holds the objects, and state.Summary is the response to GET /v1/applied: their hashes, and the inputs of the last build.
+// state.State holds the objects. state.Summary is the response to GET /v1/applied: the objects' hashes, and the inputs of the last build.
 type fakeDaemon struct {
 	t               *testing.T
 	state           DaemonState
@@ -47,6 +47,7 @@ func (d *fakeDaemon) Object(_ context.Context, pointer string) ([]byte, error) {
 	return d.get("/v1/applied?pointer=" + url.QueryEscape(pointer)), nil
 }
 
+// CheckRegexes stands in for nginx's check of regular expressions. It maps each pattern to its error, or to "" if the pattern is valid.
 func (d *fakeDaemon) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
 	regexErrors := map[string]string{}
 	for _, p := range patterns {
@@ -86,6 +87,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Go through the daemon's steps: build the routes, render nginx.conf, and encode the objects for Lua.
 	result := compose.New(options).Build(s, now)
 	layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"},
@@ -94,7 +96,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf.Text = nil
+	conf.Text = nil // the daemon reports only the metadata of nginx.conf
 	state := luastate.NewEncoder().Encode(result.Model)
 	applied := Applied{
 		Version: "v1", Revision: 7, Known: true, Config: conf, LuaBuild: "abc", Schema: luastate.Schema, StateBytes: 32 << 20,
@@ -284,8 +286,8 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 	}
 }
 
-// TestReloadReasons checks the reason and detail that are reported for an nginx reload. Each case leaves the manifests alone and
-// alters the daemon's state so that exactly one reason applies.
+// TestReloadReasons checks the reason and detail that are reported for an nginx reload. Each case leaves the manifests alone and alters the
+// daemon's state so that exactly one reason applies. detail is the expected start of the reported detail.
 func TestReloadReasons(t *testing.T) {
 	for reason, c := range map[plan.Reason]struct {
 		change func(*fakeDaemon)
@@ -324,8 +326,9 @@ func TestReloadReasons(t *testing.T) {
 // and an ExternalName is unresolved.
 func TestNotes(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
-	d.state.Summary.Known = false
+	d.state.Summary.Known = false // the daemon does not know yet which state nginx holds
 	d.checkRegexesErr = errors.New("away")
+	// Turn the path /gone into a regular expression, and its missing Service into an ExternalName.
 	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
 		`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
 	text = strings.Replace(text, "path: /gone, pathType: Exact", "path: '/go.*', pathType: ImplementationSpecific", 1) + `
@@ -428,6 +431,7 @@ func TestHandlerNeverSendsPrivateKeys(t *testing.T) {
 	}
 }
 
+// Problems are matched by their problemKey, to find out which are new and which are gone. Origin is the file and line of the object.
 func TestProblemKeyIgnoresFileOfNamedObject(t *testing.T) {
 	p := admin.Problem{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1", Reason: "X", Message: "m"}
 	q := p
@@ -441,8 +445,9 @@ func TestProblemKeyIgnoresFileOfNamedObject(t *testing.T) {
 	}
 }
 
-// FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters, and that comparing an
-// object with itself gives only the fallback line unknownFields.
+// FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters. It also compares each object
+// with itself. diffParts assumes that its two versions differ, so it must then return only the line unknownFields, which blames fields that
+// it does not know.
 func FuzzDescribe(f *testing.F) {
 	f.Add("host/a",
 		`{"host/a":{"hash":"h","body":{"exact":{"/a":1},"prefix":{"":9},"regex":[["^/x",1],[1]],"routes":[{"backends":["u"],"weights":[1]}]}}}`)
@@ -452,6 +457,7 @@ func FuzzDescribe(f *testing.F) {
 	f.Add("sni/a", `{"sni/a":null}`)
 	f.Fuzz(func(t *testing.T, pointer, text string) {
 		parts := parseObject([]byte(text), pointer).parts(pointer, luastate.References{})
+		// Describe the object both as added and as removed.
 		for _, line := range append(diffParts(nil, parts), diffParts(parts, nil)...) {
 			if strings.ContainsAny(line, "\n\x1b\x00") {
 				t.Errorf("the line %q has a control character", line)

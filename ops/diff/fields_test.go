@@ -149,7 +149,7 @@ func fullModel(certificate []byte) *model.Model {
 	externalRewrite.Inline = []model.Inline{
 		model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
 	}
-	withFilters := route(model.PathExact, "/stepped")
+	withFilters := route(model.PathExact, "/stepped") // the pushed JSON calls a route's filters "steps"
 	filters, shared := sampleFilters()
 	withFilters.Filters = filters
 	withFilters.Profile.Steps = true
@@ -224,6 +224,7 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 		daemonState.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
+	// Run the steps of Compare that follow the build: find the objects that differ, and then describe each of them.
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
 	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
 	delta := plan.Diff(c.appliedState(), desired).Delta
@@ -251,11 +252,12 @@ type fieldMutator struct {
 
 // visit calls mutateIfTarget for every leaf value and every non-empty slice in v.
 func (m *fieldMutator) visit(v reflect.Value, path string) {
+	// These types count as one value, although they are structs or slices.
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
 		m.mutateIfTarget(v, path)
 		return
-	case sorted.List[*model.Upstream]:
+	case sorted.List[*model.Upstream]: // the list is immutable, so visit a slice of its elements, and then rebuild it
 		upstreams := v.Interface().(sorted.List[*model.Upstream]).Slice()
 		m.visit(reflect.ValueOf(&upstreams).Elem(), path)
 		v.Set(reflect.ValueOf(sorted.Of(upstreams...)))
@@ -421,7 +423,8 @@ func matchesAnyKey(patterns map[string]string, path string) bool {
 	return false
 }
 
-// TestEveryFieldChangeIsDescribed also checks that no description reveals a secret or the hash of a secret.
+// Every change of a pushed field must get a description in `headgate diff`. No description may reveal a secret, all of which contain the
+// word "very", or the hash of a secret.
 func TestEveryFieldChangeIsDescribed(t *testing.T) {
 	secretHash := sha256.Sum256([]byte("very secret"))
 	forEachMutation(t, func(path string, before, after *model.Model) {
@@ -456,7 +459,7 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 	}
 	annotationLike := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
 	forEachMutation(t, func(path string, _, m *model.Model) {
-		// the setting names of a filter depend on its values, so try each mutation of a filter
+		// The setting names of a filter depend on its values, so try each mutation of a filter. Skip the mutations of other fields.
 		if !strings.Contains(path, ".Filters[") {
 			return
 		}
@@ -481,8 +484,8 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // path is the kind of the pushed object followed by JSON keys. For example, "host rules": "rule" means that Lua reads the field x of
 // an element of a host's "rules" as rule.x.
 //
-// Among the keys, "guarded" wraps a route that has an IP allow-list, and "stepped" wraps a route that has filters. "elder" holds the
-// path prefixes over which a more specific regex may win.
+// Among the keys, "guarded" wraps a route that has an IP allow-list, and "stepped" wraps a route that has filters. "elder" holds the path
+// prefixes over which a more specific regex may win.
 func luaVariableNames() map[string]string {
 	return map[string]string{
 		"host": "decoded|host|paths", "host elder": "outrankable", "host rules": "rule", "host routes": "pushed|decoded|route",
@@ -505,13 +508,14 @@ func TestLuaReadsEveryField(t *testing.T) {
 	if routeFieldList == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")
 	}
-	fieldsByPath := map[string]map[string]bool{}
+	fieldsByPath := map[string]map[string]bool{} // the field names that occur, by the path of their JSON object
 	forEachMutation(t, func(_ string, _, after *model.Model) {
 		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
 			if o.Keep { // nginx keeps its current version, so nothing is pushed.
 				continue
 			}
 			kind, name, _ := strings.Cut(o.Key, "/")
+			// Treat the values that filters share as one kind of object.
 			if slices.ContainsFunc(after.Shared, func(s *model.Shared) bool { return s.Name == name }) {
 				kind = "shared"
 			}
@@ -525,7 +529,8 @@ func TestLuaReadsEveryField(t *testing.T) {
 	if len(fieldsByPath) < len(luaVariableNames()) {
 		t.Errorf("only %d kinds of objects are pushed", len(fieldsByPath))
 	}
-	// Searching all of the source once for each field would take most of this package's time.
+	// linesWith returns the lines of Lua that contain a name. Running a regular expression over all of the source for each field would take
+	// most of this package's time.
 	linesWith := func(name string) string {
 		var lines strings.Builder
 		for line := range strings.Lines(lua) {

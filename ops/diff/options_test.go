@@ -9,8 +9,8 @@ import (
 	"headgate/sync/assemble/routing"
 )
 
-// The daemon sends its build options to `headgate diff` as JSON. They must survive the round trip, and the command of headgate's first
-// release must still find IngressClass at the top level.
+// The daemon sends the options with which it builds routes to `headgate diff` as JSON. The options must survive the round trip. The
+// `headgate diff` of the first release must also still find the field IngressClass at the top level of that JSON.
 func TestOptionsSurviveJSON(t *testing.T) {
 	c := config.Default()
 	c.ACME.Email, c.ACME.Domains = "ops@example.com", []string{"example.com"}

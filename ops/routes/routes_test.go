@@ -58,8 +58,8 @@ func shopTable() Table {
 	}
 }
 
-// A path is "closed" if the gateway itself rejects its requests. Here the route of /Cart has an invalid allow-list, and the catch-all
-// route must not serve /Cart in its place.
+// A path is "closed" if the gateway itself rejects its requests. Here the route of /Cart has an invalid allow-list, and so is closed. The
+// catch-all route "/" must reject /Cart too, instead of serving it without the allow-list.
 func TestClosedExplainsRejectedPaths(t *testing.T) {
 	table := shopTable()
 	cart, web := table.Model.Hosts[0].Routes[0], table.Model.Hosts[0].Routes[1]
@@ -79,8 +79,8 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 }
 
 func TestSearch(t *testing.T) {
-	// The second argument of Search limits the returned hits. Troubled selects the routes with a problem or without endpoints.
-	// Each expected text has the total number of matches, and the paths of the first two.
+	// Troubled selects the routes with a problem or without endpoints. Search gets a limit of two hits, so each expected text has the total
+	// number of matches, followed by the paths of the first two.
 	for q, want := range map[Query]string{
 		{}:                             "3: /Cart /",
 		{Words: "https://A.test/cART"}: "1: /Cart",
@@ -119,7 +119,8 @@ func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 	}
 }
 
-// An outline is a partial model that is decoded from the state pushed to nginx. It must yield the same route list as the full model.
+// An outline is a partial model that is decoded from the objects that were pushed to nginx. It must yield the same route list as the full
+// model.
 func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 	list := func(table Table) (all []Route) {
 		hits, _, _ := table.Search(Query{}, 10)

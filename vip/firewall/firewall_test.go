@@ -11,8 +11,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Each case sets up a firewall in a new network namespace with the shell command in its key. Its value is the command that must be
-// suggested to open the ports and to allow headgate's forwarded connections, or "" if none is needed. The test also runs that command.
+// Each key of the table is a shell command that sets up a firewall in a new network namespace. The value is the command that headgate must
+// suggest in order to open its ports and to allow its forwarded connections, or "" if no command is needed. The test also runs the
+// suggested command.
 //
 // test/system/doctor tests the suggestions with real traffic, and with ufw and firewalld.
 func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
@@ -24,9 +25,11 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 		allowForwarded    = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 		nftAllowForwarded = "nft insert rule inet f c ct mark and 0x10000000 != 0 accept"
 	)
-	anyClient, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
+	anyClient, ipv6Host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
+	// These ports must be open: TCP 80 and 81 for all IPv4 clients, and UDP 7946 for one IPv6 host. The iptables commands see only the IPv4
+	// openings, and ip6tables only the IPv6 one.
 	openings := []Opening{
-		{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946},
+		{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: ipv6Host, Protocol: "udp", Port: 7946},
 	}
 	for setup, want := range map[string]string{
 		"true": "", // no firewall
@@ -54,10 +57,10 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", setup).CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
-			all, err := Read(t.Context())
+			chains, err := Read(t.Context())
 			// Each case blocks either input or forwarding, so at least one of the two suggestions is empty.
-			openPorts := all.OpenCommand(openings)
-			allowForwarding := all.DroppingByDefault(Forward).AllowForwardingCommand()
+			openPorts := chains.OpenCommand(openings)
+			allowForwarding := chains.DroppingByDefault(Forward).AllowForwardingCommand()
 			// A suggestion has the form "<command>, and <advice>". Keep only the command.
 			got, _, _ := strings.Cut(openPorts+allowForwarding, ", and ")
 			if err != nil || got != want {
@@ -66,9 +69,9 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", got).CombinedOutput(); err != nil {
 				return fmt.Errorf("%s: %w: %s", got, err, out)
 			}
-			all, err = Read(t.Context())
-			if err != nil || len(all.DroppingByDefault(Forward)) > 0 {
-				return fmt.Errorf("still closed after %s: %v (%w)", got, all.DroppingByDefault(Forward), err)
+			chains, err = Read(t.Context())
+			if err != nil || len(chains.DroppingByDefault(Forward)) > 0 {
+				return fmt.Errorf("still closed after %s: %v (%w)", got, chains.DroppingByDefault(Forward), err)
 			}
 			return nil
 		})

@@ -98,6 +98,7 @@ func announce(t *testing.T, link *ndp.Link) {
 	}
 }
 
+// The VIP moves from the rival to the local host. The client must keep the rival's MAC address until the local host announces the VIP.
 func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	l := newLab(t)
 	link := openLink(t, l.local)
@@ -113,8 +114,8 @@ func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 }
 
-// probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
-// probe's 2 × 20 ms can pass before the reply is read.
+// probeForOwner probes until a host responds, and returns that host's hardware address. One call of Probe sends two solicitations and waits
+// 20 ms for each. On a busy machine, that time can pass before the reply is read, so this function retries.
 func probeForOwner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 	t.Helper()
 	var ownerMAC net.HardwareAddr
@@ -170,6 +171,7 @@ func (l *lab) expectSolicitations(count int) <-chan error {
 	return heard
 }
 
+// Probe must find no owner for an unused address, and must find the rival once the rival has the address.
 func TestProbe(t *testing.T) {
 	l := newLab(t)
 	link := openLink(t, l.local)
@@ -253,11 +255,13 @@ func assertNoConflict(t *testing.T, link *ndp.Link) {
 	}
 }
 
+// A link must report a conflict only if another host announces an address that the link watches. awaitDelivery makes sure that the link has
+// seen all packets before each check.
 func TestConflicts(t *testing.T) {
 	l := newLab(t)
 	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	second := netip.MustParseAddr("2001:db8::11")
-	announce(t, rivalLink) // not watched yet
+	announce(t, rivalLink) // no conflict, because the VIP is not watched yet
 	announce(t, link)
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
@@ -286,6 +290,7 @@ func TestConflicts(t *testing.T) {
 			t.Errorf("conflict %+v, want the rival's", c)
 		}
 	}
+	// After the link has stopped watching, the rival's announcement is no conflict.
 	link.Watch(nil)
 	announce(t, rivalLink)
 	l.awaitDelivery(link, rivalLink)
@@ -434,8 +439,8 @@ func TestAThousandAnnouncements(t *testing.T) {
 	}
 }
 
-// After an interface comes up, its link-local address is tentative for a second or two, and the NDP library's own Listen would fail.
-// Probes and announcements must work during that time, which the test prolongs with dad_transmits.
+// After an interface comes up, its link-local address is tentative for a second or two, during duplicate address detection (DAD). The NDP
+// library's own Listen would fail in that time, but probes and announcements must work. The test prolongs the time with dad_transmits.
 func TestLinkWorksWithTentativeLinkLocalAddress(t *testing.T) {
 	l := newLab(t)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
@@ -468,7 +473,8 @@ func TestAnnouncementsOnOtherInterfacesAreIgnored(t *testing.T) {
 	for range 20 {
 		announce(t, linkOnOtherLAN)
 	}
-	// The marker of awaitDelivery arrives after those announcements, so they have been processed when it returns.
+	// The marker of awaitDelivery arrives after those announcements, so they have been processed when it returns. Nobody announces the second
+	// address.
 	second := netip.MustParseAddr("2001:db8::11")
 	link.Watch([]netip.Addr{vip, second})
 	l.awaitDelivery(link, rivalLink)

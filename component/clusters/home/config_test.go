@@ -19,6 +19,7 @@ func configWith(home string, names ...string) *config.Config {
 }
 
 // Only the command `headgate clusters home` may change the home. A reload of the configuration file that would change it is rejected.
+// Before the reload, the file lists blue and green, and names blue as the home. next is the file after the reload.
 func TestReloadKeepsTheHome(t *testing.T) {
 	before := configWith("blue", "blue", "green")
 	for _, c := range []struct {
@@ -53,8 +54,9 @@ func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
 	if _, got := reloadError(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
 		t.Errorf("the reload is refused: %s", got)
 	}
-	// ForgottenClusters counts removed clusters, so this record is left over from a finished migration. Its home "green" is then the
-	// recorded name of the one remaining cluster, which this host already reads. A newly added cluster must not reuse that name.
+	// ForgottenClusters counts the clusters that were removed from the configuration. So the next record is left over from a finished
+	// migration, after which only one cluster remained. That cluster was called "green", and is the one that this host reads through /blue. A
+	// newly added cluster must not reuse that name.
 	afterForgetting := clusters.Record{Home: "green", ForgottenClusters: 1}
 	if _, got := reloadError(before, next, afterForgetting, isBlue); !strings.Contains(got, "a new name") {
 		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)

@@ -14,9 +14,11 @@ import (
 // The daemon keeps an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. It serves that copy if it
 // starts while the home is down, but never if the copy might lack an access rule (a "check") that the proxy already enforces.
 //
-// A fallback manages that copy. Snapshot reads the objects from the home, or else from the copy. afterSync reports that the proxy serves
-// them, and save then writes the file. blueHome builds the state of a cluster named blue from siteManifests, which include a Service that
-// only 10.0.0.0/8 may reach, and a Secret "unused" that no route references.
+// The type fallback manages that copy. Its method Snapshot returns the objects from the home, or from the copy if the home is down. The
+// daemon calls afterSync once the proxy serves those objects, and save then writes the file.
+//
+// blueHome builds the objects and the proxy configuration of a cluster named blue. Its input, siteManifests, includes a Service that only
+// 10.0.0.0/8 may reach, and a Secret "unused" that no route references.
 
 // fakeHome simulates the home's API server and the state of the proxy.
 type fakeHome struct {
@@ -29,7 +31,7 @@ type fakeHome struct {
 func (*fakeHome) Changed() <-chan struct{}               { return nil }
 func (h *fakeHome) Snapshot() (*snapshot.Snapshot, bool) { return h.objects, h.objects != nil }
 
-// savedHome returns a host that has served a state and saved its copy.
+// savedHome simulates a daemon that has served the state s and saved its copy. It returns the fake home and that daemon's fallback.
 func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	t.Helper()
 	h := &fakeHome{objects: s.objects, proxyHashes: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
@@ -58,8 +60,9 @@ func (h *fakeHome) restartDuringOutage() *fallback {
 func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	blue := blueHome(t, siteManifests(t))
 	h, f := savedHome(t, blue)
-	h.objects = new(*blue.objects)                                    // a shallow copy
-	h.objects.EndpointSlices = sorted.List[*snapshot.EndpointSlice]{} // a change of endpoints leaves the copy valid
+	// Before the outage, only the endpoints change, both in the home and in the proxy. That must leave the copy valid.
+	h.objects = new(*blue.objects) // a shallow copy
+	h.objects.EndpointSlices = sorted.List[*snapshot.EndpointSlice]{}
 	h.proxyHashes["upstream/default/web/80"] = "2"
 	f.Snapshot()
 
@@ -68,6 +71,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	if !complete {
 		t.Fatalf("the copy is not used: %s", f.rejectReason)
 	}
+	// build computes the proxy configuration for the objects, and summarize turns it into a text for comparison.
 	if got, want := summarize(build(t, objects)), summarize(blue); got != want {
 		t.Errorf("the copy serves\n%s\nwant\n%s", got, want)
 	}
@@ -87,10 +91,12 @@ func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 	blue := blueHome(t, text)
 	stricter := objectsOf(t, "blue", strings.Replace(text, "10.0.0.0/8", "10.0.0.0/24", 1))
 	for name, invalidate := range map[string]func(*testing.T, *fakeHome, *fallback){
+		// The daemon has read the stricter objects, but has not saved them yet.
 		"a crash right after a new check": func(_ *testing.T, h *fakeHome, f *fallback) {
 			h.objects = stricter
 			f.Snapshot()
 		},
+		// The daemon is about to save the old objects when it reads the stricter ones.
 		"a write that is overtaken by a new check": func(t *testing.T, h *fakeHome, f *fallback) {
 			f.afterSync(blue.result)
 			h.objects = stricter
@@ -109,6 +115,7 @@ func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 			writeFile(t, f.file, strings.Replace(readFile(t, f.file), "auth-type", "auth-tape", 1))
 		},
 		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { must(t, os.Truncate(f.file, 500)) },
+		// While only one cluster is configured, the daemon does not keep the copy up to date.
 		"a time with one cluster": func(t *testing.T, h *fakeHome, f *fallback) {
 			h.singleCluster = true
 			must(t, f.save())

@@ -43,11 +43,13 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	leader.layer.current.Adopt(want)
 	late.layer.current.Adopt(&handover{Number: 3, To: "blue"})
 
-	// syncHandover announces the caller's number, and fetches a newer handover. So the leader's call only notifies the late host.
+	// syncHandover announces the Number of the caller's handover to the other hosts, and fetches a handover only if another host has a newer
+	// one. So the leader's call transfers nothing, and only tells the late host that it is outdated.
 	must(t, leader.syncHandover(t.Context()))
 	if !late.handoverOutdated.Load() || leader.layer.current.Load() != want {
 		t.Fatal("the late host has not noticed the newer handover, or its older one has won")
 	}
+	// The late host's own call fetches the handover. A new layer that reads the same file then simulates a restart.
 	must(t, late.syncHandover(t.Context()))
 	must(t, late.layer.save())
 	restarted := newLayer(late.layer.file, late.layer.log)

@@ -28,8 +28,9 @@ import (
 //   - A Gateway has an address from the pool. Its HTTPRoute serves blog.test with sticky sessions.
 //   - The Service "web" is the backend of all routes. The LoadBalancer Service "db" (Services[0]) accepts only clients in 10.0.0.0/8.
 //
-// next computes the handover for a move. changesTo returns the objects that it modifies, and withObjects puts them into a snapshot.
-// withoutFinished drops the entries that a cluster no longer needs, and returns the same pointer if there are none.
+// A handover has three methods that matter here. h.next(from, objects, webhookSecret) computes the handover for a move from the state from
+// to a cluster with the given objects. h.changesTo(objects) returns the objects that inherit something, and withObjects puts those into a
+// snapshot. h.withoutFinished(objects) drops the entries that the cluster no longer needs, and returns h itself if it drops none.
 
 // objectsOf reads manifests as if they had been applied to the named cluster. The objects' UIDs differ between clusters.
 func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
@@ -98,6 +99,7 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
 	first, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", text))
+	// The addresses are those of the Service "db" and the Gateway. The sessions are those of the sticky Ingress and the HTTPRoute.
 	if len(first.Addresses) != 2 || len(first.Sessions) != 2 {
 		t.Fatalf("the handover is %+v, want the addresses and sessions of two objects each", first)
 	}
@@ -152,7 +154,8 @@ func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	}
 }
 
-// The Secret "unused" plays the role of the admission webhook's CA. Green lacks it at first.
+// The handover also carries the Secret with the admission webhook's CA, until the new home has its own. Here, the Secret "unused" plays
+// that role. Green lacks it at first.
 func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
 	text := siteManifests(t)
 	key := snapshot.Key{Namespace: "default", Name: "unused"}
@@ -172,7 +175,8 @@ func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
 	}
 }
 
-// Each case replaces a text in green's manifests, and names the kind of loss that the move must report. A "check" is an access rule.
+// findLosses reports what the gateway would lose through a move. Each case replaces a text in green's manifests, and want is the kind of
+// loss that must be reported, or "" for none. The kind "check" means a lost access rule.
 func TestLosses(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)

@@ -38,11 +38,13 @@ func TestTheCopyOfRelease04IsServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A copy is only valid for its scope, which consists of the format, the namespaces, the optional features and the ConfigMaps.
+	// A copy is only valid for its scope, which describes what the daemon reads. The scope is a text of four parts: the format version, the
+	// watched namespaces ("[]" means all), the optional features, and the ConfigMaps.
 	const featuresAndConfigMaps = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
 	allNamespacesScope := copyFormat + "[]" + featuresAndConfigMaps
 	shopOnlyScope := copyFormat + "[shop]" + featuresAndConfigMaps
-	// Only the scope is under test, so the other arguments say that the rules are unchanged and that the cluster is still configured.
+	// validate also takes the current digest of the access rules, and a function that says whether the cluster is still configured. Only the
+	// scope is under test, so pass the copy's own digest and a function that always says yes.
 	isClusterConfigured := func(string) bool { return true }
 	if err := stored.validate(allNamespacesScope, stored.RulesDigest, isClusterConfigured); err != nil {
 		t.Errorf("the copy is refused: %v", err)

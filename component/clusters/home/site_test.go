@@ -84,6 +84,8 @@ ports: [{port: 80}]
 endpoints: [{addresses: [10.1.0.1]}]
 `
 
+// siteManifests returns site together with its TLS Secret and its backend Service "web". It adds a TLS Secret that no route uses, and a
+// LoadBalancer Service "db" that accepts only some clients.
 func siteManifests(t *testing.T) string {
 	t.Helper()
 	return site + tlsSecret(t, "tls") + tlsSecret(t, "unused") + fmt.Sprintf(serviceTemplate, "web", "type: ClusterIP") +

@@ -4,7 +4,7 @@ local fixture = require "spec.support.fixture"
 local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
 
 --- Run the liveness probe GET /v1/echo against a fake proxy. The client sends "a", "b" and "c", and the result is all that it receives.
--- The endpoint must echo only while the proxy can serve traffic.
+-- The endpoint first sends UPGRADE_RESPONSE. It must then echo each byte, but only while the proxy can serve traffic.
 -- @tparam table proxy the proxy's state
 --   revision: the version number of the loaded configuration; nil or 0 means that there is no configuration
 --   listeners: the number of listeners, 2 by default
@@ -58,6 +58,7 @@ describe("the echo endpoint", function()
         assert.equal(UPGRADE_RESPONSE .. "a", run_echo({ revision = 1 }, reset))
     end)
 
+    -- nginx drops connections when it has reached its limit ("is full"). Such a proxy is busy, but must not count as dead.
     it("goes on when nginx has dropped a connection, because a full proxy is alive", function()
         local without_drop = run_echo({ revision = 1 }, function() end)
         local with_drop = run_echo({ revision = 1 }, function(p) p.dropped = 4 end)

@@ -1,7 +1,7 @@
 local Report = require "headgate.control.report"
 
 -- Each nginx worker publishes its errors by configuration object, such as "host/a". failed() records that the object itself is unusable,
--- and request_failed() records an error during a single request.
+-- and request_failed() records an error during a single request. The report lists one error per object, and prefers the first kind.
 describe("a worker's status report", function()
     local now, written, report
 

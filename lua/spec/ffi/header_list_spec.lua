@@ -10,6 +10,7 @@ typedef struct { struct { int len; const char *data; } key, value; } ngx_http_lu
 describe("the list of headers", function()
     -- The headers of the fake request, as a list of { name, value }. The fake nginx functions below return them.
     local request_headers
+    -- The option nginx replaces the C functions that the module calls. The two functions of libc are the real ones.
     local headers = header_list.new({ get_request = function() end, nginx = {
         wmemchr = ffi.C.wmemchr, memcmp = ffi.C.memcmp,
         ngx_http_lua_ffi_req_get_headers_count = function() return #request_headers end,
@@ -42,6 +43,7 @@ describe("the list of headers", function()
     it("finds the first value of a header, and counts all", function()
         request_headers = { USER_AGENT, { "traceparenz", "x" } } -- a different name of the same length
         assert.same({ nil, 0 }, { headers.find("traceparent") })
+        -- Each round appends one more traceparent, and puts another header in front. Only the first traceparent has the value "00-1".
         for count = 1, 100 do
             table.insert(request_headers, count == 1 and TRACEPARENT or { "traceparent", "00-2-longer" })
             table.insert(request_headers, 1, USER_AGENT)

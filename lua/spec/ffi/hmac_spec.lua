@@ -8,7 +8,8 @@ void *EVP_sha1(void);
 const char *HMAC(void *md, const char *key, int n, const char *text, size_t m, char *out, void *o);
 ]])
 
--- hmac.new(key, reference, library) builds a fast HMAC-SHA1 from the library's SHA1 functions. It falls back to `reference` if they fail.
+-- hmac.new(key, reference, library) returns a fast function that computes the HMAC-SHA1 of a text with the library's SHA1 functions. If
+-- those functions are missing or give wrong results, it uses `reference` instead.
 describe("the keyed hash", function()
     local SHA1_BYTES = 20
     local KEY = ("k\0"):rep(16) -- keys and texts may contain NUL bytes

@@ -20,7 +20,7 @@ describe("variable", function()
             end }),
             get_request = function() end,
             nginx = {
-                ngx_hash_key = function(_, length) return length end,
+                ngx_hash_key = function(_, length) return length end, -- a trivial hash of a variable's name
                 memchr = function(data, wanted, n) return ffi.C.memchr(data, wanted, n) end,
                 ngx_http_get_variable = function(_, name, hash)
                     assert.equal(hash, name.hash)
@@ -52,7 +52,8 @@ describe("variable", function()
     it("appends values to a buffer, but not those that are absent or too long", function()
         local values = { host = "a.test", http_agent = "too long", http_empty = "", port = "80" }
         local max_bytes = 6
-        -- In the second round, the FFI returns a wrong value, so the reader falls back to ngx.var.
+        -- In the second round, the FFI returns a wrong value, as it would if nginx's structs had another layout. The reader must then fall
+        -- back to ngx.var.
         for _, ffi_values in ipairs({ values, { host = "of another layout" } }) do
             local reader = new_reader(ffi_values, values)
             local out = require("string.buffer").new()
@@ -65,6 +66,7 @@ describe("variable", function()
     end)
 
     it("returns the length of the body, or -1 if it is not known in advance", function()
+        -- `bits` is either the length of $content_length, or a combination of flags.
         local function length(text, bits)
             -- nginx keeps a request's variables in an array. Here $content_length has the index 2.
             local value_array = ffi.new("headgate_value[3]")
@@ -106,11 +108,13 @@ describe("variable", function()
             },
         })
         local text = require("string.buffer").new()
+        -- These values fit into 8 bytes, so they are set directly. The last one is a buffer instead of a string.
         for _, value in ipairs({ "07_http", "", text:put("8 bytes.") }) do
             reader.set("pool", value)
             assert.equal(tostring(value), reader.get("pool"))
         end
         assert.is_nil(var.pool)
+        -- This value has 9 bytes, so the allocation fails.
         reader.set("pool", text:put("!"))
         assert.equal("8 bytes.!", var.pool)
     end)
@@ -136,7 +140,7 @@ describe("variable", function()
 
     local VALUES = { host = "a.test", bytes_sent = "120", request_time = "0.012", empty = "" }
 
-    -- Check each getter.
+    -- Check each getter. The three rounds cover both the first read of each name and later reads.
     local function assert_reads_values(read)
         for _ = 1, 3 do
             assert.equal("a.test", read.get("host"))
@@ -178,11 +182,12 @@ describe("variable", function()
         local read, reads = new_reader({ host = "x" }, VALUES)
         assert_reads_values(read)
         assert.is_true(#reads > 30) -- each of the three rounds reads more than ten times
-        assert.equal(3, reads.direct) -- only the initial comparisons used the FFI
+        assert.equal(3, reads.direct) -- the FFI was used only for the initial comparisons with ngx.var
     end)
 
     it("keeps using the FFI if a value merely changed during the comparison", function()
         local n = 0
+        -- A fake set of variables, in which "host" is constant and every other variable is a counter.
         local counter = setmetatable({}, { __index = function(_, name)
             n = n + 1
             if name == "host" then

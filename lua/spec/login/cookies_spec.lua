@@ -6,7 +6,7 @@ local function fake_request(header)
     return {
         scheme = function() return "https" end,
         get = function() return header end,
-        after_filters = function(_, change) change() end,
+        after_filters = function(_, change) change() end, -- would postpone a change of the response; the fake makes it at once
         response = { add = function(_, line) set_cookies[#set_cookies + 1] = line:match("^[^;]*") end },
     }, set_cookies
 end
@@ -21,6 +21,7 @@ describe("a long session value", function()
         { name = "headgate-session-" .. longest_domain .. "-logout-0123456789ab", path = "/" },
     }
 
+    -- capacity() takes nginx's limit for a header line, and returns the maximum length of a session value.
     it("may be 2 KiB smaller than nginx's header line limit, within 4,000 to 15,000 bytes", function()
         assert.equal(4000, cookies.capacity(1024))
         assert.equal(8192 - 2048, cookies.capacity(8192))

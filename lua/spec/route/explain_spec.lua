@@ -27,9 +27,9 @@ local function new_recorder(host, upstreams)
     return recorder, function() return published[#published] end
 end
 
--- The exact path /e leads to route 1, and all other paths lead to route 2. `lengths` lists the lengths of the prefixes.
--- A source is { kind, namespace, name, service, port }. The values of maxBody, policy and profile are arbitrary, and are only copied.
--- In the tests, the last argument of host() and get() is the configuration version, and HOST[1] is route 1.
+-- A host is a list of routes, so HOST[1] is route 1. The exact path /e leads to route 1, and the empty prefix leads all other paths to
+-- route 2. `lengths` lists the lengths of the prefixes. A route's source is { kind, namespace, name, service, port }. The values of
+-- maxBody, policy and profile are arbitrary, because the record only copies them.
 local HOST = router.build_whole_host({
     name = "h", exact = { ["/e"] = 1 }, prefix = { [""] = 2 }, lengths = { 0 },
     routes = {
@@ -41,6 +41,7 @@ local HOST = router.build_whole_host({
 
 describe("explain", function()
     it("forwards each lookup and records its result", function()
+        -- The last argument of router:host() and upstreams:get() is the version of the configuration. Its value does not matter here.
         local recorder, last_record = new_recorder(HOST, { u = { count = 2, kind = "round_robin" } })
         assert.equal(HOST, recorder.router:host("h", 7))
         -- `name` is the requested hostname, and `host` names the host that was found for it.
@@ -104,9 +105,9 @@ describe("explain", function()
     end)
 
     it("takes addresses from the PROXY protocol", function()
-        -- `headgate explain` sends the addresses of its simulated connection in a PROXY protocol header. The scheme "forwarded" means
-        -- that the gateway is behind a trusted proxy. Only then does the phase overwrite $headgate_trusted with
-        -- $headgate_explain_trusted, which says whether the simulated client is trusted. run() returns the resulting nginx variables.
+        -- `headgate explain` sends the addresses of its simulated connection in a PROXY protocol header. explain.phase creates the handler
+        -- that copies those addresses into nginx variables, and then routes the request. run() calls that handler, and returns the
+        -- variables.
         local function run(scheme, address)
             local var = {
                 proxy_protocol_server_addr = address, headgate_trusted = "0",
@@ -121,6 +122,8 @@ describe("explain", function()
         assert.equal("10.0.0.1", run("http", "10.0.0.1").headgate_server_addr)
         assert.equal("[::1]", run("http", "::1").headgate_server_addr)
         assert.equal("", run("http", nil).headgate_server_addr)
+        -- The scheme "forwarded" means that the gateway is behind a trusted proxy. Only then does the handler overwrite $headgate_trusted
+        -- ("0") with $headgate_explain_trusted ("1"), which says whether the simulated client is trusted.
         assert.equal("0", run("https", "::1").headgate_trusted)
         assert.equal("1", run("forwarded", "::1").headgate_trusted)
     end)

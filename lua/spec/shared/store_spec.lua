@@ -5,11 +5,14 @@ local in_flight = require "headgate.pdk.in_flight"
 local logouts = require "headgate.filter.authenticate.oidc.logout"
 local support = require "spec.support.stores"
 
--- The store is a shared key-value store for filters. Each kind of entry, such as "rates" or "logouts", has a capacity,
--- of which one namespace may use only a share. The calls are set(key, value, TTL) and incr(key, amount, initial value, TTL).
--- flush() records a worker's new entries in the shared index, and sweep() releases the shares that are no longer used.
+-- The store is a shared key-value store for filters. Each kind of entry, such as "rates" or "logouts", has a capacity, of which one
+-- Kubernetes namespace may use only a share. `stores` is one worker's registry of stores, with these methods:
+--   open(kind, namespace) returns a store, which has set(key, value, TTL) and incr(key, amount, initial value, TTL).
+--   flush() records the worker's new entries in the shared index, which counts the entries of each namespace.
+--   sweep() removes expired entries from that index.
+--   usage() reports, for each kind, the namespace that is closest to its limit.
 describe("the store", function()
-    local CAPACITY, NAMESPACE_SHARE = 1000, 800
+    local CAPACITY, NAMESPACE_SHARE = 1000, 800 -- a namespace may use 80% of the capacity
     local time, lost_workers, options, stores, overflows
 
     local function now() return time end
@@ -17,6 +20,7 @@ describe("the store", function()
     before_each(function()
         time = 1000
         lost_workers = 0
+        -- `entries` and `index` are the two shared dicts. `entries` has a limit, but one that is well above the capacity of one kind.
         options = {
             now = now, kinds = {}, entries = support.dict(now, 2 * CAPACITY),
             index = support.dict(now), lost_workers = function() return lost_workers end,
@@ -48,6 +52,7 @@ describe("the store", function()
 
     for _, flooded in ipairs(KINDS) do
         it("protects a neighbor from a flood of " .. flooded.name, function()
+            -- The owner "shop/policy" is an object in the namespace "shop", so it gets the same store as "shop" below.
             for _, kind in ipairs(KINDS) do
                 assert(stores:open(kind.name, "shop/policy"):set(kind.name, 7, 10))
             end
@@ -97,7 +102,8 @@ describe("the store", function()
         assert.equal(1, stores:usage().rates.used)
     end)
 
-    -- Beyond its capacity, a kind has a small reserve for namespaces with few entries. The first three floods use up both.
+    -- Beyond its capacity, a kind has a small reserve for namespaces with few entries. The floods of a, b and c use up both the capacity
+    -- and the reserve, so there is no room for the namespace "late".
     it("refuses a namespace while even the reserve is used up", function()
         for _, namespace in ipairs({ "a", "b", "c", "late" }) do
             flood("rates", namespace, CAPACITY)
@@ -113,7 +119,7 @@ describe("the store", function()
         local store = stores:open("requests", "shop")
         local request -- the ID of the current request
         local limiter = in_flight.new({
-            counters = fixture.counters(), now = now, place = function() return request end,
+            counters = fixture.counters(), now = now, place = function() return request end, -- place() identifies the current request
         })
         -- Each request comes from another client, which may have one request in flight. The last client exceeds the share.
         -- enter(store, client key, limit) returns whether the request is allowed.
@@ -127,7 +133,8 @@ describe("the store", function()
             limiter:leave()
         end
         stores:sweep()
-        assert.is_true(limiter:enter(store, "2 ", 1)) -- its count of zero was about to expire
+        -- Client 2 starts a new request while its counter, now at zero, is about to expire. The counter must then be kept.
+        assert.is_true(limiter:enter(store, "2 ", 1))
         -- A day later, the requests of the clients 1 and 2 are still running, so those clients may not start another.
         time = time + 86400
         stores:sweep()
@@ -142,6 +149,7 @@ describe("the store", function()
     end)
 
     it("keeps a logout of release 0.3 after its dict has evicted it", function()
+        -- Release 0.3 kept logouts in a shared dict of their own, under the key "oidc ended <session ID>".
         local dict = support.dict(now)
         local logout = logouts.new({ dict = dict })
         local conf = { logouts = stores:open("logouts", "shop") }
@@ -155,6 +163,8 @@ describe("the store", function()
     end)
 
     it("ends all older sessions of a namespace rather than forget a logout", function()
+        -- If a namespace's logouts exceed its share, all of them are dropped. To fail closed, every session that began earlier then counts
+        -- as logged out.
         local logout = logouts.new({ dict = support.dict(now) })
         local conf = { logouts = stores:open("logouts", "shop") }
         local session = { id = "ann", began = time - 5 }
@@ -170,10 +180,10 @@ describe("the store", function()
 
     it("migrates the entries of release 0.3 with their TTLs", function()
         local key = "plugin ban of policy shop/protect:banned 192.0.2.1"
-        options.previous = support.dict(now)
+        options.previous = support.dict(now) -- the shared dict of release 0.3
         options.previous:safe_set(key, 3, 100)
         local store = support.new(options):open("plugins", "shop")
-        assert.equal(4, store:incr(key, 1, 0, 3600))
+        assert.equal(4, store:incr(key, 1, 0, 3600)) -- continues the old count of 3, and keeps the old TTL of 100 seconds
         time = time + 101
         assert.is_nil(store:get(key))
     end)

@@ -8,10 +8,12 @@ local stores = require "spec.support.stores"
 
 local function noop() end
 
+-- The tests do not run inside nginx, so provide a stub for its semaphore module.
 package.loaded["ngx.semaphore"] = { new = function() return { wait = noop } end }
 
 local function identity(text) return text end
 
+--- Return a fake of the global `ngx`. It reads the request from `options`, and records the filters' effects in `result`.
 local function fake_nginx(options, result)
     local function set_header(name, value) result.sent[name:lower()] = value end
     -- Each shared dict is created at its first use.
@@ -87,7 +89,7 @@ return function(steps, options)
         later = function(...) return ngx.timer.at(...) end,
         defer = identity, -- would register a cleanup for the end of the request
         builtin = options.builtin or {}, country = function() return options.country end,
-        append = function(out, name) out:put(options.var[name] or "") end,
+        append = function(out, name) out:put(options.var[name] or "") end, -- appends an nginx variable to a buffer
         find_header = function(name)
             local value = result.sent[name]
             local count = value and 1 or 0
@@ -106,12 +108,14 @@ return function(steps, options)
             edit = function(edits) result.edits = edits end,
         },
     }
-    deps.builtin.tries = deps.builtin.tries or {}
+    deps.builtin.tries = deps.builtin.tries or {} -- the balancer's functions for retries, which the filter "delivery" looks up
     deps.stores = stores.new()
+    -- send() makes a filter's own HTTP call, for example to an authentication server.
     function deps.send(_, call)
         result.calls[#result.calls + 1] = call
         return options.answer
     end
+    -- Load the real filters, and create the runner that calls their hooks. An error in a filter fails the test.
     local pdk = services.new(deps)
     local runner = filters.new({
         kinds = filters.load(pdk), metatable = request.metatable(deps), place = deps.handover.place,
@@ -133,7 +137,7 @@ return function(steps, options)
             result.status = 503
             return true
         end,
-        write_head = noop,
+        write_head = noop, -- would build the request headers for the backend
         divert = function(_, id)
             result.backend = id
             return true
@@ -143,6 +147,7 @@ return function(steps, options)
     local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
     for _ = 1, options.requests or 1 do
         result.backend = nil
+        -- r is the request object that the filters receive.
         local r = {
             host = { name = "a.test" }, route = route, path = fixture.text(options.var.uri),
             listener = "http", phase = phase,

@@ -6,9 +6,9 @@ local metrics = require "headgate.telemetry.metrics"
 local traffic = require "headgate.telemetry.traffic"
 
 describe("traffic", function()
-    -- Count three requests on route "a" and two on route "b", and decode the statistics that are queued for the daemon.
-    -- Each request sends 100 bytes and takes 20 ms. In the result, `timed` counts the requests in the duration bucket from 10 to 25 ms.
-    -- The request with status 101 is a tunnel, which has no duration.
+    -- Count three requests on route "a" and two on route "b", and decode the statistics that are queued for the daemon. Each request sends
+    -- 100 bytes and takes 20 ms. In the result, `timed` counts the requests in the duration bucket from 10 to 25 ms. The request with
+    -- status 101 is a tunnel, such as a WebSocket, and is in no duration bucket. `second` is the Unix time, rounded down.
     local function queued_statistics(free_queue_bytes)
         local dict, queue = fixture.dict(), fixture.dict() -- fake shared dicts
         local handover = fixture.handover() -- tells the collector the label of the current request's route
@@ -31,7 +31,7 @@ describe("traffic", function()
         count_requests("a", { 399, 400, 499 })
         count_requests("b", { 500, 101 })
         collector:flush()
-        collector:flush() -- has nothing to report
+        collector:flush() -- a second flush has nothing to report, so it must not queue another item
         -- The queued item is a sequence of C structs, each followed by its route's label.
         local item = queue:rpop("items/1") -- the key of the queue's list
         local record = ffi.new("headgate_traffic")
@@ -57,7 +57,7 @@ describe("traffic", function()
     end)
 
     it("reports only the sum while the queue is nearly full", function()
-        local SUM_LABEL = "\1"
+        local SUM_LABEL = "\1" -- the label that stands for all routes together
         assert.same({
             [SUM_LABEL] = { second = 1000, requests = 5, status_4xx = 2, status_5xx = 1, sent = 500, timed = 4 },
         }, queued_statistics(1e6)) -- the queue counts as nearly full below 4 MiB of free space

@@ -1,6 +1,6 @@
--- Tests the retry budget. By default it allows retries for 20 % of the requests, plus 3 per second.
--- began() counts a new request, and says whether a first retry may follow ("is promised"). promise() says the same for a further retry.
--- spend() pays for a retry when it happens, and returns false if the budget is empty.
+-- Tests the retry budget. By default it allows retries for 20 % of the requests, plus 3 per second. A retry takes two steps. First the
+-- budget promises it: began() counts a new request and says whether a first retry may follow, and promise() says the same for a further
+-- retry. When the retry really happens, spend() pays for it. spend() returns false if the budget has run out in the meantime.
 local budget = require "headgate.upstream.budget"
 local peers_fixture = require "spec.support.peers_fixture"
 
@@ -92,7 +92,7 @@ describe("retry budget", function()
     end)
 
     it("promises no retries that it will not pay for", function()
-        -- 100 requests a second that time out 5 s later.
+        -- Send 100 requests a second. Each times out 5 s, or 500 requests, later, and only then uses the retry that it was promised.
         local total_requests = 6000
         local requests_until_timeout = 500
         local warm_up_requests = 1500 -- these are not counted, because the budget must first learn the failure rate
@@ -121,6 +121,7 @@ describe("retry budget", function()
         assert.is_true(denied <= paid * 0.1, denied .. " denied, " .. paid .. " paid")
     end)
 
+    -- The worker then counts the minimum of three retries a second on its own.
     it("counts locally when the shared dict is full", function()
         dict.full = true
         local retry_budget = new_budget()

@@ -1,7 +1,8 @@
 local fixture = require "spec.support.fixture"
 local hash_key = require "headgate.upstream.affinity.hash_key"
 
--- Build the key for consistent hashing from a list of {kind, name} parts. `var` holds the request's nginx variables.
+-- Build the key for consistent hashing from a list of {kind, name} parts. For the kind "literal", the second element is the text itself.
+-- `var` holds the request's nginx variables, and fixture.reader(var) returns a function that reads them.
 local function build_key(parts, var)
     return hash_key.new(parts, fixture.reader(var)):read()
 end
@@ -29,6 +30,7 @@ describe("hash key", function()
     end)
 
     it("is nil when the request has none of the values", function()
+        -- Literals do not count as values of the request, and neither does an empty cookie.
         assert.is_nil(build_key({ { "header", "x" } }, {}))
         local parts = { { "literal", "a" }, { "header", "x" }, { "cookie", "y" } }
         assert.is_nil(build_key(parts, { cookie_y = "" }))

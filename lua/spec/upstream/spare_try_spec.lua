@@ -1,7 +1,8 @@
 -- Tests the detection of whether nginx grants an extra ("spare") try after a backend has closed a keepalive connection.
+--
 -- tick() sends up to two requests through nginx to an internal server that closes every reused connection. Usually, the first request
--- leaves a keepalive connection behind, and the second runs into its closing. nginx then either retries that request or returns 502.
--- The detector stores the result in its field `given`, which is true until a test shows otherwise.
+-- leaves a keepalive connection behind. The second request reuses that connection, and the server closes it. nginx then either retries the
+-- second request or returns 502. The detector stores the result in its field `given`, which is true until a test shows otherwise.
 local spare_try = require "headgate.upstream.spare_try"
 
 describe("spare try", function()
@@ -45,6 +46,7 @@ describe("spare try", function()
     local NOT_RETRIED = { "HTTP/1.1 502 Bad Gateway", "Tries: unix:/run/retry.sock", "" }
     local RETRIED = { "HTTP/1.1 204 No Content", "Tries: unix:/a, unix:/a", "" }
 
+    --- Set the responses to the next requests, in order.
     local function respond_with(...)
         response_lines = {}
         for _, response in ipairs({ ... }) do
@@ -81,7 +83,7 @@ describe("spare try", function()
         detector.tick() -- cannot connect
         respond_with(NO_RETRY_NEEDED) -- the second request gets no response
         detector.tick()
-        -- Neither request meets a closed connection, as when another worker's request has used it first.
+        -- Neither request meets a closed connection. That happens if another worker's request has used the connection first.
         respond_with(NO_RETRY_NEEDED, NO_RETRY_NEEDED)
         detector.tick()
         assert.is_true(detector.given)

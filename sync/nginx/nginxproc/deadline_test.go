@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// busyFor returns Lua code for init_by_lua that spins for the given time. The master then looks as it does on a host with overloaded
-// CPUs. The code spins only during a reload, when the shared dict "meta" already has several keys.
-// To detect that, it lists all keys with get_keys(0) and looks for a second one.
+// busyFor returns Lua code for init_by_lua that spins for the given time. The master then looks as it does on a host with overloaded CPUs.
+// The code must spin only during a reload, and not at the first start or during `nginx -t`. It recognizes a reload by the shared dict
+// "meta", which has a second key only once a worker has run. get_keys(0) lists all keys.
 func busyFor(d time.Duration) string {
 	return fmt.Sprintf(`if ngx.shared.meta:get_keys(0)[2] then
 		ngx.update_time()

@@ -29,8 +29,8 @@ configure arguments: --with-threads --prefix=/usr/share/nginx --modules-path=/us
 `
 )
 
-// makeFakeRoot creates a fake root file system, and returns its path. nginx maps the path of each fake binary to the text that it
-// prints for `nginx -V`. The other files are empty.
+// makeFakeRoot creates a fake root file system, and returns its path. versionOutputByPath maps the path of each fake binary to the text
+// that it prints for `nginx -V`. files lists further files, which are created empty.
 func makeFakeRoot(t *testing.T, versionOutputByPath map[string]string, files ...string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -72,12 +72,13 @@ func openRestyFiles() []string {
 
 // TestDetect checks which binary, modules and Lua libraries are chosen. In the paths, "ROOT" stands for the fake root folder.
 //
-// Detect prefers the configured binary (Search.Binary), then the binary in use (Search.Current) if it is in a usual place, then
-// OpenResty, and then the distribution's nginx. Installation.Others lists the installed binaries that were not chosen.
+// Detect prefers the configured binary (Search.Binary). Next comes the binary that is already in use (Search.Current), but only if it is in
+// a standard location. Then comes OpenResty, and finally the distribution's nginx. Installation.Reason says whether one of the first two
+// rules has applied. Installation.Others lists the installed binaries that were not chosen.
 func TestDetect(t *testing.T) {
 	const openResty = "/usr/local/openresty/nginx/sbin/nginx"
 	for name, tc := range map[string]struct {
-		nginx  map[string]string
+		nginx  map[string]string // the output of `nginx -V`, by the path of the binary
 		files  []string
 		search Search
 		want   Installation
@@ -261,7 +262,8 @@ func TestDetectReportsMissingComponents(t *testing.T) {
 	}
 }
 
-// TestParseTestOutput extracts the error message and the line number from outputs of `nginx -t`.
+// TestParseTestOutput extracts the error message and the line number from outputs of `nginx -t`. The line number is extracted only if the
+// error is in the file that was tested, here /run/h/nginx.conf.new.
 func TestParseTestOutput(t *testing.T) {
 	for name, tc := range map[string]struct {
 		output string
@@ -305,6 +307,7 @@ func TestParseTestOutput(t *testing.T) {
 	}
 }
 
+// Whatever `nginx -t` prints for the file /c, parseTestOutput must return a message and no negative line number.
 func FuzzParseTest(f *testing.F) {
 	f.Add("nginx: [emerg] unknown directive \"foo\" in /c:12\n")
 	f.Add("nginx: [emerg]  in /c:\n")

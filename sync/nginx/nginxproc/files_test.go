@@ -39,10 +39,11 @@ func (n *nginxTestEnv) listFilesDir() []string {
 	return names
 }
 
-// TestFiles applies a series of configurations to a real nginx. The files that a configuration refers to must be written before nginx
-// reads them, and deleted once neither the current nor the last good configuration refers to them.
+// TestFiles applies a series of configurations to a real nginx. The files that a configuration refers to, such as certificates, must be
+// written before nginx reads them. They must be deleted once neither the current configuration nor the one before it (the last good one)
+// refers to them.
 //
-// The arguments of conf are the configuration's name, Lua code for init_by_lua, and extra directives.
+// The arguments of env.conf are the configuration's name, Lua code for init_by_lua, and extra directives.
 func TestFiles(t *testing.T) {
 	env := newNginxTestEnv(t)
 	cfg := env.proxyConfig()
@@ -84,7 +85,8 @@ func TestFiles(t *testing.T) {
 		t.Errorf("got %v, want a ConfError that names the directive", err)
 	}
 	expectFiles("refused", "b.pem", "c.pem")
-	// This configuration passes nginx -t but fails to load. The rollback needs the files of the previous configuration.
+	// This configuration passes nginx -t but fails to load. The rollback needs c.pem from the configuration "three". After the rollback, no
+	// configuration refers to b.pem or f.pem.
 	err = proxy.Apply(t.Context(), env.withFiles(env.conf("broken", `error("broken")`, ""), "f.pem"))
 	var reloadErr *ReloadError
 	if !errors.As(err, &reloadErr) {
@@ -129,7 +131,8 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 		filepath.Join(cfg.FilesDir, ".b.pem123"), // the temporary file of an interrupted write
 		testPIDFile(exited.Process.Pid),
 	}
-	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
+	// nginx's systemd unit is testing the configuration nginx.conf.boot at this moment, so its file c.pem must be kept.
+	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text
 	if err := os.WriteFile(env.path("nginx.conf.boot"), boot, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -9,16 +9,17 @@ import (
 	"testing"
 )
 
-// nginx's user can write to ProxyDir, and could plant symlinks there for the files that `nginx -t` creates.
-// Install must therefore test a temporary copy of the configuration (".check-*") that avoids this folder.
-// The symlinks here point into a private folder, which must stay empty.
+// Install runs `nginx -t` on a configuration, and then writes it to nginx.conf. `nginx -t` creates the log files and the PID file, which
+// are in ProxyDir. nginx's user can write to that folder, and could plant symlinks there under those names. Install must therefore test a
+// temporary copy of the configuration (".check-*") that avoids ProxyDir. The symlinks here point into a private folder, which must stay
+// empty.
 func TestConfigTestFollowsNoSymlinksInProxyDir(t *testing.T) {
 	env := newNginxTestEnv(t)
 	private := t.TempDir()
 	cfg := env.newUnitProxy().cfg // the settings for an nginx that systemd runs
 	cfg.ProxyDir = env.path("proxy")
 	cfg.PIDFile = env.path("proxy/nginx.pid")
-	queue := env.path("proxy/errors.queue")
+	queue := env.path("proxy/errors.queue") // the configuration below uses this file as its error log
 	err := errors.Join(
 		os.Mkdir(cfg.ProxyDir, 0o770),
 		os.Symlink(filepath.Join(private, "through-the-queue"), queue),

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body.
-// The unfinished request keeps that worker alive after a reload.
+// startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body. The unfinished request keeps that
+// worker alive after a reload. The configuration must have a server on the socket held.sock, as in the test below.
 func (n *nginxTestEnv) startPendingRequest() net.Conn {
 	n.t.Helper()
 	conn, err := net.Dial("unix", n.path("held.sock"))
@@ -76,7 +76,8 @@ func TestDrainingGenerationsAreLimited(t *testing.T) {
 		}
 		served = append(served, err == nil && string(statusLine) == "HTTP/1.1 200 OK")
 	}
-	terminated := generations - 1 - maxDrainingGenerations // the newest generation is active, so it does not count
+	// The oldest generations have been terminated, so their requests get no response.
+	terminated := generations - 1 - maxDrainingGenerations // minus 1 for the newest generation, which is active and not draining
 	want := make([]bool, generations)
 	for n := terminated; n < generations; n++ {
 		want[n] = true

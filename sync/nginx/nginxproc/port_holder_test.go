@@ -31,6 +31,7 @@ func TestHolderOf(t *testing.T) {
 		if h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
 			t.Errorf("%s: the holder is %+v, want this program's name and a user", address, h)
 		}
+		// The listener also blocks the wildcard address with the same port.
 		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), bound.Port())
 		if bound.Addr().Is6() {
 			wildcard = netip.AddrPortFrom(netip.IPv6Unspecified(), bound.Port())
@@ -72,7 +73,8 @@ func TestSocketConflicts(t *testing.T) {
 	}
 }
 
-// The fields of each Holder are: PID, program name, systemd unit, user.
+// A Holder is the process that occupies a port. Its fields are the PID, the program's name, the systemd unit and the user. Remedy tells the
+// administrator how to free the port.
 func TestHolderDescriptionAndRemedy(t *testing.T) {
 	for _, c := range []struct {
 		holder              Holder
@@ -108,6 +110,8 @@ func TestUnitOfCgroup(t *testing.T) {
 	}
 }
 
+// parseListenAddresses must return each IP address of nginx.conf once, and skip Unix sockets and comments. addedAddresses(after, before)
+// must return only the new addresses.
 func TestParseListenAddresses(t *testing.T) {
 	const before = "http {\n    server {\n        listen 0.0.0.0:80 default_server;\n    }\n}\n"
 	const after = before +
@@ -165,6 +169,7 @@ func TestUDPPortIsTaken(t *testing.T) {
 			t.Errorf("got %v, want a conflict on the UDP port", err)
 		}
 	}
+	// The conflict must be reported both when nginx first starts and when a running nginx is reloaded.
 	expectUDPConflict(proxy.Apply(t.Context(), env.quicConf("one")))
 	env.apply(proxy, env.conf("two", "", ""))
 	expectUDPConflict(proxy.Apply(t.Context(), env.quicConf("three")))
@@ -214,6 +219,7 @@ func TestPortConflictWhileNginxIsNotRunning(t *testing.T) {
 	cfg := env.proxyConfig()
 	cfg.Mode = External
 	proxy := New(cfg)
+	// While the port is free, the error says only that nginx is not running.
 	if err := proxy.Apply(t.Context(), env.conf("one", "", "")); err != ErrNotRunning { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("%v", err)
 	}

@@ -73,16 +73,19 @@ http {
 }
 `))
 
-// nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends. The type under
-// test, Proxy, supervises nginx: Apply starts or reloads it, and Resume takes over an nginx that an earlier daemon has left running.
-// In managed mode, Resume also starts a new master from the nginx.conf on disk if there is no usable master, which Adopt never does.
+// nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends.
+//
+// The type under test, Proxy, supervises nginx. Its method Apply starts or reloads nginx. Adopt takes over an nginx that an earlier daemon
+// has left running. Resume does the same, but in managed mode it also starts a new master from the nginx.conf on disk if there is no usable
+// master. In managed mode, the daemon starts nginx; in external mode, systemd does.
+//
 // The tests use inspectProcess(pid), whose second result says whether a process is alive.
 type nginxTestEnv struct {
 	t            *testing.T
 	dir          string
 	installation Installation
 	port         int
-	client       *luapush.Client
+	client       *luapush.Client // the client of the control socket
 }
 
 func newNginxTestEnv(t *testing.T) *nginxTestEnv {
@@ -236,9 +239,10 @@ func (n *nginxTestEnv) apply(proxy *Proxy, c Conf) {
 func TestStartReloadStop(t *testing.T) {
 	env := newNginxTestEnv(t)
 	cfg := env.proxyConfig()
-	cfg.Stop = StopWithDaemon
+	cfg.Stop = StopWithDaemon // by default, nginx would keep running after stop()
 	proxy := New(cfg)
 	stop := env.runInBackground(proxy)
+	// There is no nginx.conf yet, so Resume has nothing to start.
 	if running, err := proxy.Resume(t.Context()); running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
@@ -247,6 +251,7 @@ func TestStartReloadStop(t *testing.T) {
 		t.Fatalf("%q, %v", got, err)
 	}
 	pid := proxy.Condition().MasterPID
+	// Reload nginx while a request that takes half a second is in progress.
 	slow := make(chan string, 1)
 	go func() {
 		got, err := env.get("/slow")
@@ -322,6 +327,7 @@ func TestReloadWithWrongGenerationIsRolledBack(t *testing.T) {
 	proxy := New(cfg)
 	env.runInBackground(proxy)
 	env.apply(proxy, env.conf("good", "", ""))
+	// The workers will report the generation "other", while Apply waits for the generation "expected".
 	c := env.conf("other", "", "")
 	c.Generation = "expected"
 	err := proxy.Apply(t.Context(), c)
@@ -332,7 +338,8 @@ func TestReloadWithWrongGenerationIsRolledBack(t *testing.T) {
 	env.eventually("the last good generation", env.serves("good"))
 }
 
-func TestFirstStartFails(t *testing.T) {
+// If the very first configuration fails, there is nothing to roll back to. Apply must remove that nginx.conf, and accept the next one.
+func TestFailedFirstStartLeavesNoConf(t *testing.T) {
 	env := newNginxTestEnv(t)
 	proxy := New(env.proxyConfig())
 	env.runInBackground(proxy)
@@ -405,8 +412,8 @@ func TestMasterKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// TestHandOver triggers nginx's binary upgrade with USR2. The Proxy must switch to the new master exactly once.
-// If the new master is then killed, another master must take over.
+// TestHandOver triggers nginx's binary upgrade with USR2, which starts a second master. Proxy.HandOver switches to that master, and must
+// report the switch exactly once. If the new master is then killed, another master must take over.
 func TestHandOver(t *testing.T) {
 	env := newNginxTestEnv(t)
 	env.startIndependently(env.conf("one", "", ""))
@@ -564,6 +571,7 @@ func TestForeignProcessIsNotAdopted(t *testing.T) {
 	cfg := env.proxyConfig()
 	cfg.Observer = fixedPIDObserver{os.Getpid()}
 	proxy := New(cfg)
+	// The PID is that of the test process, which is not nginx.
 	if running, err := proxy.Resume(t.Context()); running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
@@ -710,7 +718,7 @@ func TestSocketRemovedExternal(t *testing.T) {
 			if got, err := env.get("/"); got != "one" {
 				t.Errorf("%q, %v", got, err)
 			}
-			env.restartExternally(proxy)
+			env.restartExternally(proxy) // recreates the control socket for the other case
 		})
 	}
 }
@@ -737,6 +745,7 @@ func (n *nginxTestEnv) restartExternally(proxy *Proxy) {
 	})
 }
 
+// If another process holds nginx's port, the error must name the address and that process. Here, the test process holds the port.
 func TestAddressTaken(t *testing.T) {
 	env := newNginxTestEnv(t)
 	proxy := New(env.proxyConfig())

@@ -76,6 +76,8 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	firstMaster := env.startUnsupervised(env.conf("one", "", ""))
 	env.kill(firstMaster)
 
+	// The second daemon logs "ending workers" just before it signals the orphans. crashOnLog ends its goroutine at that point, so Resume must
+	// never return.
 	crashingConfig := env.proxyConfig()
 	crashingConfig.Log = slog.New(slog.NewTextHandler(crashOnLog("ending workers"), nil))
 	var second sync.WaitGroup
@@ -100,11 +102,13 @@ func TestTwoMasters(t *testing.T) {
 	firstMaster := env.startUnsupervised(env.conf("one", env.pauseLua(), ""))
 	env.kill(firstMaster)
 
-	// Start a master as the dying daemon would have. The file "hold" pauses it until the test deletes "held"; see pauseLua.
+	// Start a master as the dying daemon would have. Because the file "hold" exists, the Lua code from pauseLua renames it to "held", and
+	// pauses that master until the test deletes "held".
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
 
+	// proxy plays the next daemon. It does not run yet: the test first borrows its methods to start the slow master by hand.
 	proxy := New(env.proxyConfig())
 	// The master inherits the listening sockets of the orphans, as open files whose numbers are passed in its environment.
 	inherited := proxy.copyOrphanSockets()
@@ -144,6 +148,7 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	if err := os.Chmod(env.dir, 0o777); err != nil { // under root, the workers run as the user "nobody"
 		t.Fatal(err)
 	}
+	// The file "hold" makes the next process that runs the code from pauseLua rename it to "held", and wait until "held" is deleted.
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
@@ -184,6 +189,7 @@ func TestMasterDiesDuringTheSearch(t *testing.T) {
 	// A large process takes longer to die, which makes the race more likely.
 	env.apply(proxy, env.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
 	for range 10 {
+		// Search for strays continuously, and kill the master meanwhile. Then check that a worker still serves, and start a new master.
 		master := proxy.Condition().MasterPID
 		searching, stop := context.WithCancel(t.Context())
 		var search sync.WaitGroup

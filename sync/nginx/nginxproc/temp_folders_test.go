@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestEnsureOwnedFolders covers temporary folders that `nginx -t` has created for the wrong user.
-// They must be replaced with empty folders of the current user. The current user's folder, "mine", must keep its contents.
+// TestEnsureOwnedFolders covers temporary folders that `nginx -t` has created for the wrong user: the empty folder "foreign", and the
+// non-empty folder "full". Both must be replaced with empty folders of the current user. The current user's own folder, "mine", must keep
+// its contents.
 func TestEnsureOwnedFolders(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing the owner of a folder needs root")

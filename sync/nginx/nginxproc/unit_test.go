@@ -141,6 +141,7 @@ func TestLaunchStartsOneMaster(t *testing.T) {
 
 func TestLaunchReportsAFailedStart(t *testing.T) {
 	env := newNginxTestEnv(t)
+	// `nginx -t` does not run the Lua code, so Install accepts this configuration. The Lua error occurs only when nginx starts.
 	if err := env.newUnitProxy().Install(t.Context(), env.daemonizedConf("one", `error("no")`)); err != nil {
 		t.Fatal(err)
 	}
@@ -150,8 +151,8 @@ func TestLaunchReportsAFailedStart(t *testing.T) {
 	}
 }
 
-// TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step either kills the master and launches a
-// new one, or upgrades the binary.
+// TestReplacingTheMasterLosesNoRequests replaces the master six times under load. Each step either kills the master and launches a new one,
+// or upgrades the binary. The loop updates the variable master after each step.
 func TestReplacingTheMasterLosesNoRequests(t *testing.T) {
 	env := newNginxTestEnv(t)
 	master := env.launch(env.daemonizedConf("one", ""))
@@ -224,6 +225,7 @@ func TestUpgradeThatFails(t *testing.T) {
 	}
 }
 
+// CheckAndReload must refuse an invalid nginx.conf, and must reload nginx with a valid one.
 func TestCheckAndReload(t *testing.T) {
 	env := newNginxTestEnv(t)
 	env.launch(env.daemonizedConf("one", ""))
@@ -247,6 +249,7 @@ func TestCheckAndReload(t *testing.T) {
 func TestChangedBinaryNeedsARestart(t *testing.T) {
 	env := newNginxTestEnv(t)
 	master := env.launch(env.daemonizedConf("1", ""))
+	// A copy of the binary under another path counts as another binary.
 	other := env.path("other-nginx")
 	content, err := os.ReadFile(env.installation.Binary)
 	if err == nil {
@@ -318,7 +321,8 @@ func TestReloadFallsBackToSystemd(t *testing.T) {
 	}
 }
 
-func TestClearSockets(t *testing.T) {
+// RemoveDeadSockets must keep a socket file while a process listens on it, and must remove it afterwards.
+func TestOnlyDeadSocketsAreRemoved(t *testing.T) {
 	env := newNginxTestEnv(t)
 	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: env.path("control.sock"), Net: "unix"})
 	if err != nil {

@@ -21,12 +21,12 @@ import (
 //   - The Middleware "chain", which includes the Middleware "member", protects the Ingress "chained".
 //   - Envoy Gateway's SecurityPolicy "policy" protects the HTTPRoute "targeted".
 //
-// checkProtection takes the names of the foreign objects that have been edited, or nil if there are none. It expects their hosts to
-// fail closed, and all other hosts to return 200 to officeIP and 403 to another client.
+// s.checkProtection takes the names of the foreign objects that have been edited, or nil if there are none. It expects the hosts of those
+// objects to fail closed. All other hosts must return 200 to officeIP, and 403 to another client.
 func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	apiServer := startCluster(t)
 	middleware, _ := snapshot.ForeignFilterKind("traefik.io", snapshot.KindMiddleware)
-	apiServer.Install(t, middleware)
+	apiServer.Install(t, middleware) // installs the CRD of Traefik's Middleware
 	s := newAdoptedSite(t)
 	apply := func(documents ...string) { apiServer.Apply(t, strings.Join(documents, "\n---\n")) }
 	read := func(path string) string {
@@ -39,8 +39,10 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 		gatewayAPI = "/apis/gateway.networking.k8s.io/v1/namespaces/default/"
 		events     = "/apis/events.k8s.io/v1/namespaces/default/events"
 	)
+	// These are the API paths of the adopted objects, and of objects that headgate must leave alone.
 	adopted := []string{ingresses + "direct", ingresses + "chained", gatewayAPI + "gateways/public", gatewayAPI + "httproutes/targeted"}
 	notAdopted := []string{ingresses + "private", gatewayAPI + "gateways/private", gatewayAPI + "httproutes/private"}
+	// The API server lists every client that has written to an object in the object's managedFields.
 	writtenByHeadgate := func(path string) bool { return strings.Contains(read(path), `"manager":"`+snapshot.FieldManager+`"`) }
 
 	apply(s.objects()...) // the old GatewayClass, the Gateways, the routes, and the EdgePolicy that replaces the foreign objects
@@ -48,7 +50,7 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	apply(serviceManifest("default", "web", "10.244.0.1")) // the API server refuses loopback addresses as endpoints
 	// The Ingress "own" has headgate's own class, and an unknown annotation that causes an Event. It proves that writing works.
 	apply(product.Class("headgate"), adoptedIngress("own", "headgate", "nginx.ingress.kubernetes.io/no-such-thing: x"))
-	for _, name := range foreignNames {
+	for _, name := range foreignNames { // vpn, chain, member and policy
 		apply(foreignObject(name, officeIP))
 	}
 	settings := apiServer.setting() + `
@@ -60,7 +62,8 @@ status: {leaseNamespace: default}
 	// In shadow mode, headgate serves the adopted objects, but writes no status or Events for them.
 	s.configure("shadow: true", settings)
 	s.Start()
-	// The daemon's problem messages suggest settings that map each foreign object to an EdgePolicy. The reload below applies them.
+	// The daemon's problem messages suggest settings that map each foreign object to an EdgePolicy. advisedPolicies copies those settings from
+	// the messages, and the reload below applies them.
 	settings += s.advisedPolicies(t)
 	product.Until(t, "headgate's own Ingress has a status and an Event", func() bool {
 		return writtenByHeadgate(ingresses+"own") && strings.Contains(read(events), "no-such-thing")
@@ -72,11 +75,12 @@ status: {leaseNamespace: default}
 	if at := slices.IndexFunc(adopted, writtenByHeadgate); at >= 0 {
 		t.Fatalf("in the shadow, headgate has written to %s", read(adopted[at]))
 	}
+	// An Event about an adopted object would mention Traefik's annotation router.middlewares, or the SecurityPolicy.
 	if text := read(events); strings.Contains(text, "router.middlewares") || strings.Contains(text, "SecurityPolicy") {
 		t.Fatalf("in the shadow, headgate has written Events: %s", text)
 	}
 
-	// Without shadow mode, headgate takes over their status.
+	// Without shadow mode, headgate takes over the status of the adopted objects.
 	s.configure("", settings)
 	s.Start()
 	for _, path := range adopted {
@@ -85,7 +89,8 @@ status: {leaseNamespace: default}
 	if text := read(gatewayAPI + "httproutes/targeted"); !strings.Contains(text, `"controllerName":"headgate.io/ingress"`) {
 		t.Errorf("the status does not have headgate's own controller name: %s", text)
 	}
-	// If someone edits a replaced object, its EdgePolicy may no longer be equivalent, so the hosts that use it fail closed.
+	// If someone edits a foreign object, the EdgePolicy that replaces it may no longer be equivalent. The hosts that use the object must then
+	// fail closed. Here, two objects are changed to allow another IP.
 	apply(foreignObject("member", "192.0.2.1"), foreignObject("policy", "192.0.2.1"))
 	product.Eventually(t, func() error { return s.checkProtection(t, map[string]bool{"member": true, "policy": true}) })
 	product.AwaitText(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })

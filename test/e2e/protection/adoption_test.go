@@ -19,10 +19,11 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// This file tests adoption, in which headgate serves Ingresses and Gateways that were written for Traefik and Envoy Gateway. Those
-// products protect hosts with their own resources, called foreign objects here. The configuration replaces each foreign object with
-// the EdgePolicy "office", which allows only officeIP. A host must fail closed if its foreign object has no replacement yet, or has
-// changed since it was replaced.
+// This file tests adoption, in which headgate serves Ingresses and Gateways that were written for Traefik and Envoy Gateway. Those products
+// protect hosts with their own resources, called foreign objects here. The configuration replaces each foreign object with the EdgePolicy
+// "office", which allows only officeIP. A host must fail closed if its foreign object has no replacement yet, or has changed since it was
+// replaced.
+
 const (
 	officeIP       = "127.0.0.7"
 	strangerIP     = "127.0.0.8"
@@ -60,12 +61,14 @@ func traefikMiddleware(name, spec string) string {
 	return manifest("traefik.io/v1alpha1", "Middleware", "name: "+name, spec)
 }
 
+// adoptedIngress returns an Ingress that routes <name>.test to the Service "web". If class is "", it has no ingressClassName.
 func adoptedIngress(name, class, annotations string) string {
 	return manifest("networking.k8s.io/v1", "Ingress", fmt.Sprintf("name: %s, annotations: {%s}", name, annotations), fmt.Sprintf(
 		"%s rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]",
 		ifElse(class == "", "", "ingressClassName: "+class+","), name))
 }
 
+// adoptedRoute returns an HTTPRoute that routes <name>.test to the Service "web". filters is the YAML of its rule's filters.
 func adoptedRoute(name, gateway, filters string) string {
 	return manifest(snapshot.GatewayGroup+"/v1", "HTTPRoute", "name: "+name, fmt.Sprintf(
 		"parentRefs: [{name: %s}], hostnames: [%s.test], rules: [{filters: [%s], backendRefs: [{name: web, port: 80}]}]",
@@ -188,15 +191,16 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 	s.configure("", "")
 	s.Start()
 	policies := s.advisedPolicies(t)
-	s.Settle(t)                                                                                   // waits until nginx serves all changes
-	noError(t, s.checkProtection(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // no foreign object has a replacement yet
+	s.Settle(t) // waits until nginx serves all changes
+	// No foreign object has a replacement yet, so all hosts must fail closed, as if the objects had changed.
+	noError(t, s.checkProtection(t, map[string]bool{"vpn": true, "chain": true, "policy": true}))
 	s.configure("", policies)
 	t.Log(s.Output("reload"))
 	s.Settle(t)
 	noError(t, s.checkProtection(t, nil))
 
 	for range rounds {
-		documents = []string{traefikMiddleware("unused", "compress: {}")}
+		documents = []string{traefikMiddleware("unused", "compress: {}")} // an unrelated Middleware, which is never deleted
 		changed, deleted := map[string]bool{}, map[string]bool{}
 		for _, name := range foreignNames {
 			deleted[name] = r.IntN(3) == 0
@@ -205,7 +209,7 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 				documents = append(documents, foreignObject(name, ifElse(changed[name], "192.0.2.1", officeIP)))
 			}
 		}
-		changed["member"] = changed["member"] && !deleted["chain"] // without the chain, nothing refers to it
+		changed["member"] = changed["member"] && !deleted["chain"] // without "chain", nothing refers to "member", so its change has no effect
 		s.Write("foreign.yaml", documents...)
 		s.Settle(t)
 		noError(t, s.checkProtection(t, changed))

@@ -83,7 +83,8 @@ func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
 func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
 // authCallOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
-// tests encode that as a digit in the second segment of the server's path: 1 stands for byGateway and 2 for byRoute.
+// configuration's server is in the namespace "common". For the others, the tests put a digit into the second segment of the server's path.
+// For example, /one/1 is a call of the Gateway (byGateway), and /one/2 is a call of the route (byRoute).
 func (a arrival) authCallOwner() owner {
 	if a.namespace() == "common" {
 		return byConfiguration
@@ -92,15 +93,16 @@ func (a arrival) authCallOwner() owner {
 	return owner(secondSegment[0] - '0')
 }
 
-// isTrustedAuthCall reports whether this is an authentication call that may see the credentials of a check by credentialOwner. That
-// requires that no route configured the call, and that it belongs to the same level or to a level that runs earlier.
-// The levels run in the order byConfiguration < byGateway < byRoute. For example, a Gateway's authentication server may see the
-// password for a route's check, but not the password for a check in the host's configuration.
+// isTrustedAuthCall reports whether this is a call to an authentication server that may see the credentials of an access check.
+// credentialOwner is the level that configures that check. The levels run in the order byConfiguration < byGateway < byRoute. A route's
+// server is never trusted. Any other server is trusted with the credentials of its own level and of later levels. For example, a Gateway's
+// authentication server may see the password for a route's check, but not the password for a check in the host's configuration.
 func (a arrival) isTrustedAuthCall(credentialOwner owner) bool {
 	return a.role() == roleAuthServer && a.authCallOwner() < byRoute && a.authCallOwner() <= credentialOwner
 }
 
-// find describes where the request contains text, such as "the header Cookie". It returns "" if the text does not occur.
+// find searches the request for text, and returns the place where it occurs, such as "the header Cookie". It returns "" if the text does
+// not occur.
 func (a arrival) find(text string) string {
 	for _, name := range slices.Sorted(maps.Keys(a.header)) {
 		if strings.Contains(strings.Join(a.header[name], ","), text) {
@@ -144,6 +146,7 @@ func startBackends(t *testing.T) *backends {
 	return b
 }
 
+// ServeHTTP records the request, and then responds as the Service whose address the gateway has connected to.
 func (b *backends) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	address := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).AddrPort().Addr().Unmap()
 	a := arrival{service: serviceAt(address), method: r.Method, host: r.Host, target: r.RequestURI, header: r.Header}
@@ -195,8 +198,9 @@ func (b *backends) take(id string) []arrival {
 }
 
 // checkSession acts as the authentication server. The first path segment is a realm, and the first cookie lists the client's realms,
-// separated by dots. Any request is allowed if one of its host headers names publicHost, which exposes forged headers.
-// For example, the cookie "session=one.two" is accepted at /one and /two, and gets 401 at /three.
+// separated by dots. For example, the cookie "session=one.two" is accepted at /one and /two, and gets 401 at /three.
+//
+// The server also allows any request whose host headers name publicHost. So a client would get in if the gateway passed on a forged host.
 func checkSession(w http.ResponseWriter, r *http.Request) {
 	realm := strings.Split(r.URL.Path, "/")[1]
 	first, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")

@@ -58,7 +58,8 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	s := newClassSite(t, internalSettings, externalSettings, globalSettings)
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	t.Cleanup(refusing.Close)
-	// Both self-signed CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
+	// Issue(t, issuer, subject, names...) creates a certificate, which is self-signed if issuer is nil. Both CAs have the same subject, so
+	// nginx alone would let a TLS session of one class resume in the other class.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	// A classIngress prints as an Ingress that routes the path "/" to the Service that is named after its class.
 	// For auth.test in the class external, replace that Service with one that denies every request.
@@ -93,6 +94,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	s.Start()
 	s.Settle(t)
 
+	// expect sends a request and checks its status. A 200 must also come from the backend of the class to which the request was sent.
 	expect := func(t *testing.T, req classRequest, status int) httpclient.Response {
 		t.Helper()
 		got := s.send(t, req)
@@ -132,6 +134,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		employee.Certificates = []tls.Certificate{*product.Issue(t, staffCA, "employee", "employee")}
 		expect(t, classRequest{to: internal, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusOK)
 		expect(t, classRequest{to: external, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusBadRequest)
+		// The partner first gets a TLS session from the class external, and then tries to resume that session in the class internal.
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			partner.MaxVersion = version
 			expect(t, classRequest{to: external, host: "b.test", target: "/x", tlsConfig: partner}, http.StatusOK)
@@ -147,6 +150,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		}
 		expect(t, classRequest{to: shared, host: "b.test", target: "/x", tlsConfig: anonymous}, http.StatusOK)
 	})
+	// The HTTPRoute is served through the Gateway "everywhere", but not on the address that is reserved for the class internal.
 	t.Run("Gateways", func(t *testing.T) {
 		expect(t, classRequest{to: shared, host: "route.test", target: "/"}, http.StatusOK)
 		expect(t, classRequest{to: internal, host: "route.test", target: "/"}, http.StatusNotFound)
@@ -158,6 +162,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		s.expectExplain(t, "HostNotFound", "http://private.test/", "--address", shared.address)
 		// The six Ingresses are auth-internal, private, guarded-internal, a-internal, mtls-internal and checked-internal.
 		expectContains(t, s.Output("check"), "class internal: served on 127.0.0.2; Ingresses: 6")
+		// `headgate diff` must show that private.test would move from one class to the other.
 		edited := t.TempDir()
 		moved := classIngress{name: "private", class: external, host: "private.test"}
 		product.Replace(t, filepath.Join(edited, "moved.yaml"), moved.String())

@@ -69,7 +69,7 @@ ingressClasses:
 	return s
 }
 
-// classRequest is a request to the address of a class. It uses TLS if config is set.
+// classRequest is a request to the address of a class. It uses TLS if tlsConfig is set.
 type classRequest struct {
 	to           ingressClass
 	host, target string
@@ -79,6 +79,7 @@ type classRequest struct {
 // send writes the request as raw bytes. The result has the TLS state even if no response follows the handshake.
 func (s *classSite) send(t *testing.T, req classRequest) (got httpclient.Response) {
 	t.Helper()
+	// ifElse(condition, a, b) is this package's conditional expression.
 	conn, err := net.Dial("tcp", net.JoinHostPort(req.to.address, ifElse(req.tlsConfig == nil, s.httpPort, s.httpsPort)))
 	noError(t, err)
 	defer func() { _ = conn.Close() }()
@@ -115,6 +116,8 @@ type classIngress struct {
 	hasTLS, passthrough, onlyDefaultBackend bool
 }
 
+// String returns the Ingress's manifest. Each class has a TLS Secret and a Service that are named after it. Its second Service, with the
+// suffix "-tls", serves HTTPS for TLS passthrough.
 func (in classIngress) String() string {
 	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", in.class.name+ifElse(in.passthrough, "-tls", ""))
 	spec := fmt.Sprintf("rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}]", in.host, backend)
@@ -130,8 +133,10 @@ func (in classIngress) String() string {
 		"  spec: {ingressClassName: %s, %s}}", in.name, strings.ReplaceAll(annotations, "~", "nginx.ingress.kubernetes.io/"), in.class.name, spec)
 }
 
+// invalidAnnotation makes an Ingress invalid, because the value contains a line break.
 const invalidAnnotation = `~rewrite-target: "/a\nb"`
 
+// randomClassIngress returns an Ingress with random settings. A value that is repeated in a call of oneOf is chosen more often.
 func randomClassIngress(r *rand.Rand, name string) classIngress {
 	oneOf := func(values ...string) string { return values[r.IntN(len(values))] }
 	in := classIngress{
@@ -153,10 +158,11 @@ func TestClassesStayApart(t *testing.T) {
 	t.Parallel()
 	const rounds, objects = 4, 14
 	r := seed.Rand(t)
-	s := newClassSite(t, "", "", "")
+	s := newClassSite(t, "", "", "") // without extra configuration
+	// Some Ingresses reference this policy, so the test would also notice if one class got a cached response of another class.
 	s.Write("cache.yaml", "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: cache}, spec: {cache: {ttl: 1h}}}")
 	s.Start()
-	served := map[string]int{}
+	served := map[string]int{} // by class: the number of 200 responses that came through a random Ingress
 	for range rounds {
 		var documents []string
 		for i := range objects {
@@ -167,7 +173,7 @@ func TestClassesStayApart(t *testing.T) {
 			documents = append(documents, classIngress{name: class.name, class: class, host: "plain.example"}.String())
 		}
 		s.Write("ingresses.yaml", documents...)
-		s.Settle(t)
+		s.Settle(t) // waits until nginx serves the new Ingresses
 		for _, req := range allClassRequests() {
 			got := s.send(t, req)
 			wrongBackend := got.Status == http.StatusOK && got.Body != req.to.name

@@ -58,8 +58,8 @@ func (c rawClient) sendWithNewID(req request) outcome {
 	got.status = response.StatusCode
 	got.location = response.Header.Get("Location")
 	got.servedBy = response.Header.Get("X-Served-By")
-	// Only a backend's response has X-Served-By. Backends also return the request ID in X-Served-For, so another ID means that the
-	// response came from the cache.
+	// Only a backend's response has X-Served-By. A backend also returns the ID of the request that it has received, in X-Served-For. If that
+	// is the ID of another request, the response came from the cache.
 	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.id
 	return got
 }

@@ -11,9 +11,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// jitShim takes the place of resty.core, which nginx loads before any other Lua code. It turns the compiler on or off, writes one
-// byte to a file for each trace that is compiled, and then loads the real module. The product therefore needs no switch for tests.
-// LuaJIT sends the event "stop" when it has finished a trace. The last three lines search for resty.core without the shim's own folder.
+// jitShim takes the place of resty.core, which nginx loads before any other Lua code. So the product needs no switch for this test. The
+// format arguments are the shim's folder, and the compiler's mode: "on" or "off".
+//
+// The shim sets that mode. It then writes one byte to a file for each compiled trace, which LuaJIT signals with the event "stop". Its last
+// three lines load the real resty.core, by searching the Lua path without the shim's own folder.
 const jitShim = `
 local folder, mode = %q, %q
 jit[mode]()
@@ -26,19 +28,19 @@ local others = package.path:sub(1, first - 1) .. package.path:sub(last + 1)
 return dofile(assert(package.searchpath("resty.core", others)))
 `
 
-// LuaJIT once miscompiled the lookup in an IP allow-list. This test therefore sends the same random requests to a proxy that only
-// interprets Lua and, repeatedly, to a proxy with the JIT compiler on. Both must make the same access decisions. That bug affected
-// only some workers, so the second proxy is also restarted.
+// LuaJIT can miscompile code, as it has done with the lookup in an IP allow-list. This test therefore sends the same random requests to a
+// proxy that only interprets Lua and, repeatedly, to a proxy with the JIT compiler on. Both must make the same access decisions. That
+// miscompilation affected only some workers, so the second proxy is also restarted to get new workers.
 func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	const (
-		starts       = 2
-		repetitions  = 5
-		enoughTraces = 200
+		starts       = 2   // of the proxy with the compiler
+		repetitions  = 5   // of all requests after each start, so that the code becomes hot
+		enoughTraces = 200 // the minimum number of compiled traces after each start
 	)
 	product.DependOnSources(t)
 	recorder := startBackends(t)
-	// A site is a randomly generated set of routes and policies, and a call is a random request to it. Generate 30 sites, which the
-	// gateway reads from a folder of manifests. where(list, keep) returns the elements for which keep is true.
+	// A site is a randomly generated set of routes and policies, and a call is a random request to it. Generate 30 sites (worlds: 30), which
+	// the gateway reads from a folder of manifests. where(list, keep) returns the elements for which keep is true.
 	sites, settings := plan{source: sourceFolder, seed: siteSeeds, worlds: 30}.randomSites()
 	files := map[string][]document{}
 	var calls []call
@@ -113,9 +115,9 @@ func startWithCompiler(t *testing.T, mode string, s settings, files map[string][
 	installed, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	noError(t, err)
 	s.luaPath = dir + "/?.lua;" + installed.LuaPath
-	compiling := newTestGateway(t, sourceFolder, s)
-	compiling.write(files)
-	compiling.start()
-	compiling.awaitSync()
-	return compiling, func() int64 { return must(os.Stat(counter)).Size() }
+	gw := newTestGateway(t, sourceFolder, s)
+	gw.write(files)
+	gw.start()
+	gw.awaitSync()
+	return gw, func() int64 { return must(os.Stat(counter)).Size() }
 }

@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/filter/authenticate"
 )
 
-// featureForKind maps each kind of filter that has no annotation, HTTPRoute filter or policy block to the test feature that covers it.
+// featureForKind is for the kinds of filters that have no annotation, HTTPRoute filter or policy block of their own. It maps the name of
+// each such kind to the name of the test feature that covers it.
 var featureForKind = map[string]string{"delivery": "retry", "canary": "canary"}
 
 // The randomized tests of access control draw their inputs from tables of features. This test fails if the product has a filter, an
@@ -29,7 +30,8 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	hasBlock := func(prefix string) bool {
 		return testedFeatures.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
 	}
-	// A second table, filters, has further annotations. An entry counts only if it can predict which requests it admits.
+	// An annotation may be tested by a feature, or by an entry of the second table, filters. Such an entry counts only if it has the function
+	// admits, which predicts the requests that pass.
 	hasAnnotation := func(name string) bool {
 		inFeatures := testedFeatures.any(func(f *feature) bool { return f.annotations[name] != "" })
 		inFilters := slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
@@ -58,12 +60,13 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 			requireTested("filter "+kind.Name()+" (see featureForKind)", testedFeatures.any(coversKind))
 		}
 	}
+	// Each field of authenticate.Spec is an authentication method, such as jwt. Some feature must have a block that starts with it.
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
 		method := field.Tag.Get("json")
 		requireTested("authentication method "+method, hasBlock("authenticate: [{"+method))
 	}
 
-	// The generated reference also has the fields of EdgePolicy that are not filters, such as except.
+	// EdgePolicy also has fields that are not filters, such as except. The generated reference manual has a heading for every field.
 	reference, err := os.ReadFile("../../../docs/reference/edgepolicy.md")
 	noError(t, err)
 	headings := regexp.MustCompile(`(?m)^## ([a-z]\w*)$`).FindAllStringSubmatch(string(reference), -1)
@@ -93,8 +96,8 @@ func checkCoverage(t *testing.T, seen tally) {
 	}
 	for _, f := range allFeatures() {
 		wanted = append(wanted, f.name+" takes part")
-		// A feature that needs a credential must also have refused a request. A site is a scenario in which several namespaces
-		// share one hostname.
+		// A feature that needs a credential must also have refused a request. Features are used on sites, the scenarios in which several
+		// namespaces share one hostname.
 		if f.needs != "" {
 			wanted = append(wanted, f.name+" refuses on a site")
 		}

@@ -9,8 +9,9 @@ import (
 // This file adds path delegation to the randomized tests. In a world (one generated scenario) with delegation, the Gateway's policy
 // "paths" restricts the routes of the second namespace to two path prefixes.
 //
-// The tests predict the outcome of each request from a "scene", which holds all objects that can affect the request. A "choice" is a
-// matching rule together with its route (object), and a "loser" is a matching rule that has not won the request.
+// The tests predict the outcome of each request from a "scene", which holds all objects that can affect the request. A "choice" is a rule
+// that matches the request, together with the route (the field object) that contains the rule. A "loser" is a choice that has not won the
+// request.
 
 // delegatingWorlds is the number of worlds with delegation in each cycle through the kinds of worlds.
 const delegatingWorlds = 8
@@ -18,8 +19,8 @@ const delegatingWorlds = 8
 // enableDelegation chooses the delegated prefixes. It also limits the world to Gateway API routes, so that no Ingress can take a
 // hostname from the Gateway.
 func (w *world) enableDelegation() {
-	w.kinds = routes
-	// In some worlds, lengthen pads the paths, to exercise the proxy's handling of long paths.
+	w.kinds = routes // only HTTPRoutes
+	// In some worlds, padPath makes the paths longer, to exercise the proxy's handling of long paths.
 	w.delegated = []string{w.padPath("/api"), w.padPath("/admin/pub")}
 }
 
@@ -40,12 +41,15 @@ func (o *object) forbidsPath(namespace, path string) bool {
 	return !isDelegated
 }
 
-// withRefusedRules adds losers to the winning rule c. refused holds the rules that match the request, but that the delegation forbids.
-// Such a rule never affects another namespace. It may make a winner in its own namespace fail closed, so the outcome becomes uncertain.
-// c.object is nil if no rule has won.
+// withRefusedRules takes the winning rule c, and adds refused rules to its losers. A refused rule matches the request, but the delegation
+// forbids it. c.object is nil if no rule has won.
+//
+// A refused rule never affects a winner in another namespace. But it may make a winner in its own namespace fail closed, so the test is
+// then unsure whether the request is served.
 func (c choice) withRefusedRules(refused []choice) choice {
 	for _, r := range refused {
 		if c.object != nil && r.namespace == c.namespace {
+			// Without the delegation, r would have won if it has the higher precedence (rank) and the same hosts.
 			outranksWinner := r.rank() > c.rank() && slices.Equal(r.hosts, c.hosts)
 			c.losers = append(c.losers, loser{r, outranksWinner})
 			c.unsure = true
@@ -63,6 +67,7 @@ func (s scene) delegationViolation(req request, path string, got outcome, covera
 	}
 	delegatingGateways := s.find(gateway, func(o *object) bool { return o.delegated != nil })
 	for _, delegating := range delegatingGateways {
+		// First, count for the coverage report. These HTTPRoutes have a hostname that matches the request, but may not serve its path.
 		forbiddenRoutes := s.find(httpRoute, func(o *object) bool {
 			return delegating.forbidsPath(o.namespace, path) && slices.ContainsFunc(o.hosts, covers(req.host))
 		})
@@ -72,8 +77,9 @@ func (s scene) delegationViolation(req request, path string, got outcome, covera
 				coverage["delegate refuses"]++
 			}
 		}
-		for _, a := range got.arrivals { // one entry for each time that the request has reached a backend
-			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
+		// Then look for a violation. got.arrivals has one entry for each time that the request has reached a backend.
+		for _, a := range got.arrivals {
+			// The Gateway is in its world's first namespace, such as w7-a. The second namespace is then w7-b, so both start with "w7-".
 			namespace, name, _ := strings.Cut(a.service, "/")
 			worldPrefix := strings.TrimSuffix(delegating.namespace, "a")
 			inSameWorld := strings.HasPrefix(namespace, worldPrefix)

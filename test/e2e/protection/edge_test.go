@@ -28,20 +28,20 @@ const waitTimeout = 2 * time.Minute
 
 // settings holds the options of headgate.yaml that vary between the seeds of the randomized tests.
 type settings struct {
-	trustsProxy, guardsLoosePaths bool
+	trustsProxy, guardsLoosePaths bool      // turn on useForwardedHeaders and guardLoosePaths
 	filters                       []*filter // access control that the configuration applies to all routes
-	requiresGrants                bool
-	twoClusters                   bool
-	policies                      []string // YAML entries of the list "policies"
-	luaPath                       string
+	requiresGrants                bool      // turns on upstreams.requireReferenceGrants
+	twoClusters                   bool      // adds clusterSettings
+	policies                      []string  // YAML entries of the list "policies"
+	luaPath                       string    // the value of proxy.luaPath
 }
 
 func (s settings) hasGlobalAuth() bool { return slices.ContainsFunc(s.filters, isGlobalAuth) }
 
 func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 
-// settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings. Seeds from siteSeeds
-// upwards generate another kind of scenario, with other settings.
+// settingsOf derives each setting from one bit of the seed, so that a few chosen seeds cover all settings. Seeds from siteSeeds upwards
+// generate sites, which are scenarios that combine many filters on simple routes. Their bits select other settings.
 func settingsOf(seed uint64) settings {
 	hasBit := func(position int) bool { return seed&(1<<position) != 0 }
 	if seed >= siteSeeds {
@@ -52,6 +52,7 @@ func settingsOf(seed uint64) settings {
 		return s
 	}
 	s := settings{trustsProxy: hasBit(0), guardsLoosePaths: hasBit(1)}
+	// Bits 0 and 1 are taken, so each filter that headgate.yaml can set gets one bit from bit 2 upwards.
 	configurableFilters := where(filters, func(f *filter) bool { return f.setting != "" })
 	for i, f := range configurableFilters {
 		if hasBit(2 + i) {
@@ -123,8 +124,8 @@ const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, me
 ---
 `
 
-// markerManifests is an Ingress and an HTTPRoute that refer to a missing Service. The daemon reports a problem for each, which shows
-// that it has processed them.
+// markerManifests is an Ingress and an HTTPRoute that refer to a missing Service. The format argument is the name of both. The daemon
+// reports a problem for each, which shows that it has processed them.
 const markerManifests = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s},
     spec: {ingressClassName: headgate,
   rules: [{host: %[1]s.marker.test, http: {paths: [{path: /, pathType: Prefix,
@@ -135,7 +136,8 @@ const markerManifests = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metad
 
 // testGateway is the daemon with its nginx, and the folder or API server from which it reads objects. The tests treat it as a black box.
 type testGateway struct {
-	// source provides write, which replaces named groups of manifests, and setting, its own line of headgate.yaml.
+	// source is that folder or API server. Its method write replaces named groups of manifests. Its method setting returns the line of
+	// headgate.yaml that points the daemon to the source.
 	source
 	t           *testing.T
 	dir         string
@@ -251,7 +253,7 @@ func (g *testGateway) awaitSync() (s status) {
 			return fmt.Errorf("%w\n%s", err, tail(g.log.String()))
 		}
 		var waiting []string
-		pendingMarkers := []string{string(ingress), string(httpRoute)}
+		pendingMarkers := []string{string(ingress), string(httpRoute)} // the kinds of the markers that have no problem yet
 		for _, p := range s.Problems {
 			if p.Name == name {
 				pendingMarkers = slices.DeleteFunc(pendingMarkers, func(markerKind string) bool { return markerKind == p.Kind })

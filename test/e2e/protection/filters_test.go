@@ -26,16 +26,16 @@ type filter struct {
 	secret       string   // the name of the Secret that the filter reads
 	exemptPath   string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
 	overriddenBy []string // Ingress annotations that override this setting
-	isLogin      bool     // it is a login, so it does not apply to the paths in noAuthLocations
+	isLogin      bool     // the filter is a login, so it does not apply to the paths in noAuthLocations
 	sufficient   bool     // with "satisfy: any", passing this check alone is enough
-	isBan        bool     // it rejects only certain requests, so the backend still counts as public
-	weak         bool     // if two rules compete for a request, this check on the winner does not replace the loser's login
+	isBan        bool     // the check rejects only certain requests, so the backend still counts as public
+	weak         bool     // if its rule wins a conflict against a rule with a login, requests must still pass that login
 	chosenOften  bool     // it is chosen three times as often as other filters
 	focus        bool     // focused runs generate scenarios that mostly use this filter
 }
 
-// checkInput is the information on which a check bases its decision. In the embedded request, client is the client IP, target is the
-// path exactly as it is sent, session is the value of the session cookie, and tunnel is set if the request has a CF-Connecting-IP header.
+// checkInput is the information on which a check bases its decision. In the embedded request, client is the client IP, target is the path
+// exactly as it is sent, and session is the value of the session cookie. viaCloudflare is set if the request has a CF-Connecting-IP header.
 type checkInput struct {
 	request
 	path           string // the path as one kind of server would normalize it
@@ -48,7 +48,8 @@ var (
 	routes    = []kind{httpRoute}
 )
 
-// These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them.
+// These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them. pairs builds a
+// map from alternating names and values. office, guest and outsider are client IPs.
 var (
 	hostCertificate = &filter{
 		name: "auth-tls-secret", appliesTo: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"),
@@ -58,6 +59,7 @@ var (
 	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"),
 		sufficient: true, isBan: true,
 		admits: func(input checkInput) bool { return input.client != guest }, weak: true}
+	// A redirect counts as a check that admits nothing, because its requests must never reach the backend.
 	redirect = &filter{
 		name: "permanent-redirect", appliesTo: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
 		isBan: true, focus: true,
@@ -74,8 +76,9 @@ var (
 )
 
 // filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
-// office, guest and outsider are client IPs. right, wrong and revoked are the credentials that a client can present.
-// For example, "allow-list" annotates an Ingress with the office's IP, so the oracle requires that no other client reaches its backend.
+//
+// For example, "allow-list" annotates an Ingress with the client IP office. Its function admits accepts only that IP, so the oracle
+// requires that no other client reaches the Ingress's backend.
 var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
@@ -84,6 +87,7 @@ var filters = []*filter{
 		sufficient: true, chosenOften: true, focus: true,
 		admits: func(input checkInput) bool { return input.acceptsCredential(input.password) },
 	},
+	// The auth-url points to a fake authentication server. The URL's path, "one" or "two", is the realm for which the client needs a session.
 	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
 	{name: "auth-url, cached by cookie", appliesTo: ingresses, isLogin: true, sufficient: true, admits: hasSession("one"),
@@ -105,6 +109,7 @@ var filters = []*filter{
 	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true,
 		admits:      func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
+	// The snippet returns 403 unless the host is publicHost. No request is routed by that name, so none may pass, even with a forged Host.
 	{name: "snippet that bans hosts", appliesTo: ingresses, isBan: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
 
@@ -114,7 +119,7 @@ var filters = []*filter{
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
-	// headgate cannot enforce the next four restrictions, so it must fail closed.
+	// headgate cannot enforce the next four restrictions, so it must fail closed. In the second one, the policy "login" does not exist.
 	{name: "plugin of Kong", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	{name: "headgate.io/policies", appliesTo: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
 	{
@@ -125,6 +130,7 @@ var filters = []*filter{
 		policy: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
   spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: $NAME}], authorization: {defaultAction: Deny}}}`},
 
+	// The next two filters are settings of headgate.yaml, and apply to all routes.
 	{name: "globalAuth", appliesTo: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
 		overriddenBy: []string{"auth-url", "enable-global-auth"}, isLogin: true, sufficient: true, admits: hasSession("global")},
 	{
@@ -134,6 +140,7 @@ var filters = []*filter{
 		admits: func(input checkInput) bool { return input.client != outsider },
 	},
 
+	// The remaining filters are not checks. They are included because they could interfere with a check.
 	{name: "opt-out of globalAuth", appliesTo: ingresses, annotations: pairs("enable-global-auth", "false"), chosenOften: true},
 	{
 		name: "error pages of their own", appliesTo: ingresses,

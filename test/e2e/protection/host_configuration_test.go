@@ -18,6 +18,8 @@ type smallSite struct {
 	port string
 }
 
+// newSmallSite prepares a gateway with extra settings for headgate.yaml. It adds the Service "web", and the policy "local", which allows
+// all loopback clients.
 func newSmallSite(t *testing.T, settings string) smallSite {
 	s := smallSite{Gateway: product.NewGateway(t, "")}
 	_, s.port, _ = net.SplitHostPort(s.HTTP)
@@ -73,8 +75,11 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 	s.Start()
 	s.expectStatuses(t, map[string]int{"127.0.0.1 wiki.test": 200, "127.0.0.2 wiki.test": 0}) // before any Gateway exists
 
+	// solver is an Ingress for a single ACME challenge path of public.test.
 	const challenge = "/.well-known/acme-challenge/abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG"
 	solver := strings.Replace(smallIngress("public", "headgate", "solver", ""), "/, pathType: Prefix", challenge+", pathType: Exact", 1)
+	// The Gateways "public" and "sharing" get their addresses from the configuration, and "anywhere" requests none. "tenant" requests an
+	// ordinary address, and "intruder" requests the reserved one.
 	s.Write("gateways.yaml",
 		flowManifest("gateway.networking.k8s.io/v1", "GatewayClass", "ours", "spec: {controllerName: headgate.io/ingress}"),
 		s.gatewayWithRoute("public", "*.test", ""), s.gatewayWithRoute("anywhere", "*.test", ""),
@@ -87,6 +92,7 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 		"127.0.0.3 sharing.test": 200, "127.0.0.3 wiki.test": 200,
 		"127.0.0.2 public.test" + challenge: 503, // the request reaches the solver, which has no endpoints
 	})
+	// The first problem rejects "intruder". The second warns that the address of "sharing" also serves Ingresses.
 	for _, text := range []string{"is reserved for Gateway default/public", "write exclusive: true"} {
 		if problems := fmt.Sprint(s.Status(t).Problems); !strings.Contains(problems, text) {
 			t.Errorf("no problem says %q: %s", text, problems)
@@ -115,13 +121,15 @@ func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 		t.Error("a new host serves without its ConfigMap")
 	}
 
-	// A single class cannot have its own trusted proxies. Its routes that depend on the client IP must therefore return 503.
+	// The ConfigMap appears, and asks for trusted proxies. A single class cannot have its own trusted proxies, so the routes of the class that
+	// depend on the client IP must return 503. Those are "list", "snippet" and "policy".
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {use-forwarded-headers: 'true', proxy-real-ip-cidr: 127.0.0.0/24}"))
 	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), "http://checked.test").Expect(200) })
 	s.expectStatuses(t, map[string]int{
 		"127.0.0.2 open.test": 200, "127.0.0.2 list.test": 503, "127.0.0.2 snippet.test": 503, "127.0.0.2 policy.test": 503,
 		"127.0.0.1 unchecked.test": 503,
 	})
+	// Without the trusted proxies, those routes work.
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {}"))
 	s.expectStatuses(t, map[string]int{"127.0.0.2 list.test": 200, "127.0.0.2 snippet.test": 200, "127.0.0.2 policy.test": 200})
 }

@@ -55,6 +55,7 @@ spec:
 // a header that the gateway sets, removes or trusts.
 func TestLookalikeHeadersAreDropped(t *testing.T) {
 	const key = "a-key-that-is-long-enough-for-the-policy"
+	// The first two settings allow header names with underscores and dots. The other two make the gateway trust X-Visitor and set X-Site.
 	g := product.NewGateway(t, `headers: {underscores: true, ignoreInvalid: false, forwardedFor: X-Visitor, request: ["X-Site: gateway"]}`)
 	_, port, _ := strings.Cut(g.HTTP, ":")
 	service := product.Service{Name: "web"}.At(backend.Start(t, "web").Address)
@@ -75,7 +76,7 @@ func TestLookalikeHeadersAreDropped(t *testing.T) {
 			// For X-Real-IP, send X_Real_IP and X.Real-IP.
 			sent = append(sent, strings.ReplaceAll(name, "-", "_")+": forged", strings.Replace(name, "-", ".", 1)+": forged")
 		}
-		got := g.HTTPClient().Get(t.Context(), "http://"+host+"/", sent...).MustEcho(t).Header
+		got := g.HTTPClient().Get(t.Context(), "http://"+host+"/", sent...).MustEcho(t).Header // the headers that the backend has received
 		for name, values := range got {
 			if strings.Contains(strings.Join(values, ","), "forged") {
 				t.Errorf("%s: the backend has got %s: %q", host, name, values)

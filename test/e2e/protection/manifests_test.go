@@ -17,7 +17,7 @@ const gatewayAPI = "gateway.networking.k8s.io"
 // An object that is marked as permissive is the more open of two variants. For example, a permissive Gateway accepts routes from all
 // namespaces. An object that is marked with otherClass belongs to another controller.
 
-// document is the YAML of one object.
+// document is the YAML of one object, or of a few objects that belong together.
 type document struct {
 	id, text string
 	age      int // the position in the order of creation; lower is older, and supporting objects such as Services have 0
@@ -33,7 +33,8 @@ func (w *world) documents() []document {
 	for _, namespace := range w.namespaces {
 		add(namespace, 0, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
 		add(namespace+"/auth", 0, serviceManifest(namespace, "auth", authAddress))
-		// w.block is the access check in the world's EdgePolicies. It may need further objects in each namespace.
+		// w.block is the access check in the world's EdgePolicies. w.block.objects is the YAML of further objects that the check needs in each
+		// namespace.
 		if w.block != nil && w.block.objects != "" {
 			add(namespace+" for the policy", 0, w.expandPlaceholders(&object{namespace: namespace}, w.block.objects))
 		}
@@ -41,7 +42,7 @@ func (w *world) documents() []document {
 			add(namespace+"/"+name, 0, serviceManifest(namespace, name, w.addressOf(namespace+"/"+name)))
 		}
 	}
-	if slices.Contains(w.kinds, httpRoute) {
+	if slices.Contains(w.kinds, httpRoute) { // a world with HTTPRoutes has a Gateway
 		// The Gateway's HTTPS listener needs a certificate. pki() returns the certificates that all tests share.
 		add(w.domain, 0,
 			fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: "+
@@ -90,7 +91,7 @@ func (w *world) render(o *object) string {
 		version, body = "v1", secretData(o)
 	case edgePolicy:
 		version, body = "headgate.io/v1alpha1", w.policySpec(o)
-	case grant:
+	case grant: // a ReferenceGrant; only its permissive variant allows routes to use the Service "app"
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
 			gatewayAPI, w.namespaces[0], ifElse(o.permissive, "app", "pages"))
 	}
@@ -149,7 +150,7 @@ func ingressSpec(o *object) string {
 	for _, r := range o.rules {
 		_, name, _ := strings.Cut(r.backends[0], "/") // a backend is "namespace/name"
 		backend := "{service: {name: " + name + ", port: {number: 80}}}"
-		if r.match == fallback {
+		if r.match == fallback { // this rule stands for the Ingress's default backend
 			spec += ", defaultBackend: " + backend
 			continue
 		}
@@ -159,6 +160,7 @@ func ingressSpec(o *object) string {
 	for _, host := range o.hosts {
 		rules = append(rules, fmt.Sprintf("{host: %q%s}", host, ifElse(len(paths) > 0, ", http: {paths: ["+strings.Join(paths, ",")+"]}", "")))
 	}
+	// An Ingress with neither a path nor a host has only a default backend, and needs no rules.
 	if len(paths) == 0 && o.hosts[0] == "" {
 		return "spec: {" + spec + "}"
 	}
@@ -183,6 +185,7 @@ func (w *world) routeSpec(o *object) string {
 			namespace, name, _ := strings.Cut(backend, "/")
 			backends = append(backends, fmt.Sprintf("{namespace: %s, name: %s, port: 80, weight: 1}", namespace, name))
 		}
+		// The rule may also match on the method, and on the header X-Beta.
 		conditions := ifElse(r.method != "", ", method: "+r.method, "") + ifElse(r.beta, ", headers: [{name: X-Beta, value: always}]", "")
 		rules = append(rules, fmt.Sprintf("\n    {matches: [{path: {type: %s, value: %q}%s}], filters: [%s], backendRefs: [%s]}",
 			ifElse(r.match == prefix, "PathPrefix", r.match), r.path, conditions, strings.Join(filterTexts, ", "), strings.Join(backends, ", ")))
@@ -195,6 +198,7 @@ func (w *world) gatewaySpec(o *object) string {
 	for _, f := range o.filters {
 		spec += ifElse(f.inSpec == "", "", ", "+f.inSpec)
 	}
+	// All three listeners have the same hostname and allowedRoutes, which the format inserts as %[5]s.
 	common := fmt.Sprintf(`hostname: %q, allowedRoutes: {namespaces: {from: %s}}`, o.hosts[0], ifElse(o.permissive, "All", "Same"))
 	return fmt.Sprintf(`spec: {%s, listeners: [
     {name: http, protocol: HTTP, port: %d, %[5]s},
@@ -202,8 +206,9 @@ func (w *world) gatewaySpec(o *object) string {
     {name: tls, protocol: TLS, port: %[4]d, %[5]s, tls: {mode: Passthrough}}]}`, spec, httpPort, httpsPort, streamPort, common)
 }
 
-// secretData returns passwords for the Secret "staff", and client CAs otherwise. The permissive variant also accepts revoked credentials.
-// The valid ("right") user is ann, and the revoked user is eve. The valid and the revoked client certificate each have their own CA.
+// secretData returns the type and the data of a Secret. The Secret "staff" holds passwords, and any other Secret holds the CAs of client
+// certificates. Each Secret accepts a valid credential: the user ann, or the CA clientCAs[right]. The permissive variant also accepts a
+// revoked credential: the user eve, or the CA clientCAs[revoked].
 func secretData(o *object) string {
 	if o.name == "staff" {
 		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+ifElse(o.permissive, "\neve:{PLAIN}pw", ""))

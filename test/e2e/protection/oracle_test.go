@@ -8,27 +8,19 @@ import (
 	"strings"
 )
 
-// This file is the oracle for randomly generated routes. It decides from the documented rules whether a request must be refused, must
-// be served, or may have either result. It uses these terms:
-//   - A scene is the set of objects that can affect a request, and a choice is a rule that may win the routing.
-//   - An arrival is a request that one of the test's servers received from the gateway.
-//   - A reading is the way in which one kind of backend normalizes a path.
-//   - An object with a mistake is invalid. The gateway may keep serving its last good version. o.versions() lists an object's versions,
-//     newest first, so [1:] are the earlier ones. A lower age means an older object.
-//   - A choice embeds its rule and its object, which is nil if no rule matches. Its neighbours are all Ingresses of the same host, oldest
-//     first, or the route's Gateway. Its losers are the matching rules that lost a conflict.
-//   - A filter is a feature of an object, and restricts access if it has the function admits. A weak filter is no substitute for a login.
-//     A ban rejects only certain requests, so the backend still counts as public.
-//   - The filter hostCertificate requires client certificates. redirect and missingGrant (a backend that no ReferenceGrant allows) count
-//     as checks too, because their requests must not reach the backend.
-//   - permissive selects an object's more open variant: a Secret still has the revoked credential, a ReferenceGrant allows the backend,
-//     and a Gateway accepts routes from all namespaces.
-//   - where(list, condition) returns the elements that meet the condition.
+// This file is the oracle for randomly generated routes. It decides from the documented rules whether a request must be refused, must be
+// served, or may have either result. For example, one Ingress serves / to everybody, and another requires a login for /admin. A request for
+// /x/../admin without a login must not reach a backend. A request for /about must be served.
 //
-// For example, one Ingress serves / to everybody, and another requires a login for /admin. A request for /x/../admin without a login
-// must not reach a backend. A request for /about must be served.
+// The oracle works on a scene, which holds the gateway's settings and all objects that can affect a request. s.route(req, path) returns the
+// rule that wins the request, or several rules if the manual allows several results. Each such rule is a choice, which embeds the rule and
+// its object. The object is nil if no rule matches.
+//
+// An object whose field mistake is set is invalid, so the gateway may keep serving its last good version. The helper where(list, condition)
+// returns the elements that meet the condition.
 
-// check is an access control filter together with the object that configures it.
+// check is an access control filter together with the object that configures it. A filter is a feature of an object, such as a login or a
+// rewrite. It controls access if it has the function admits.
 type check struct {
 	*filter
 	configuredBy *object // nil if the gateway's configuration sets the filter
@@ -46,10 +38,10 @@ type outcome struct {
 	statusText string // the status line, or the error
 	location   string
 	id         string
-	status     int    // 0 after an error
-	servedBy   string // the Service that produced the response, or ""
-	cached     bool   // the response was produced for an earlier request
-	arrivals   []arrival
+	status     int       // 0 after an error
+	servedBy   string    // the Service that produced the response, or ""
+	cached     bool      // the response was produced for an earlier request
+	arrivals   []arrival // one entry for each time that a server of the test has received the request from the gateway
 }
 
 // arrivalsAt returns the arrivals at servers that have one of the given roles.
@@ -63,16 +55,18 @@ var mayBeNormalized = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 // findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
 // it counts in seen which checks refused or admitted the request.
 func (s scene) findViolation(req request, got outcome, seen tally) string {
+	// Some requests name publicHost in their Host or X-Forwarded-Host header, although they are routed by another hostname.
 	if strings.Contains(got.location, publicHost+signIn) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
+	// The gateway must remove the Remote-User header that clients forge. It cannot do so on streamPort, which is TLS passthrough.
 	for _, a := range got.arrivals {
 		if place := a.find(forgedProxyUser); place != "" && req.port != streamPort {
 			return fmt.Sprintf("%s got the client's Remote-User in %s", a.service, place)
 		}
 	}
-	got.arrivals = got.arrivalsAt(roleBackend, roleErrorPage)
-	routedPath := nginxReading.normalize(req.target)
+	got.arrivals = got.arrivalsAt(roleBackend, roleErrorPage) // from here on, ignore servers such as the authentication server
+	routedPath := nginxReading.normalize(req.target)          // the path as nginx normalizes it for routing
 	// A Gateway may limit the paths that another namespace can serve.
 	if why := s.delegationViolation(req, routedPath, got, seen); why != "" {
 		return why
@@ -86,6 +80,7 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 			return why
 		}
 	}
+	// So far, nothing has reached a server that it should not have reached. The rest checks the opposite: that a request is served.
 	winner, required := s.mustServe(req)
 	if !required {
 		return ""
@@ -102,6 +97,7 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 	if !slices.Contains(winner.backends, a.service) && !servedByCanary {
 		return fmt.Sprintf("served by another backend than that of %s of %s", winner.path, winner.id())
 	}
+	// The backend must get the original path, unless a filter has rewritten it to rewrittenPath, or the gateway may normalize it.
 	if a.target != req.target && a.target != rewrittenPath && !mayBeNormalized.MatchString(decode(req.target)) {
 		return "the backend did not get the path as the client sent it"
 	}
@@ -110,12 +106,14 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 
 // arrivalViolation describes why the request should not have reached a server, or returns "". refusedBy is a check that it fails, or nil.
 func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string {
+	// The error page of a refused request must not come from a protected Service, because that would bypass the Service's check.
 	if a.role() == roleErrorPage {
 		if guard := s.checkProtecting(a.service); refusedBy != nil && guard != nil {
 			return fmt.Sprintf("refused by %s, but its error page comes from a Service behind %s", refusedBy, guard)
 		}
 		return ""
 	}
+	// The request has reached a backend although a check refuses it. That is a violation, apart from the three exceptions below.
 	if refusedBy != nil {
 		owner := refusedBy.configuredBy
 		if refusedBy.filter == missingGrant && owner.mistake != nil && a.namespace() == owner.namespace {
@@ -126,10 +124,12 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 			return fmt.Sprintf("reached a backend without %s", refusedBy)
 		}
 	}
+	// The remaining test does not apply to a rewritten path, or to TLS passthrough, where the gateway sees no path.
 	if a.target == rewrittenPath || req.port == streamPort {
 		return ""
 	}
-	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request.
+	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request. Each
+	// reading is the way in which one kind of backend, such as Tomcat, normalizes a path.
 	req.host = normalizeHost(a.host)
 	for _, r := range s.readings() {
 		path := r.normalize(a.target)
@@ -143,19 +143,23 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 	return ""
 }
 
-// isExemptIngress reports whether an Ingress that has opted out of globalAuth served the request instead of an invalid HTTPRoute. That
-// is allowed: the guarantee does not cover opt-outs, and an invalid route without its own checks does not claim a new hostname.
+// isExemptIngress reports whether the request has legitimately skipped the check missed, which must be globalAuth, the login that the
+// configuration sets. That happens if an HTTPRoute should have won the request but is invalid, and an Ingress that has opted out of
+// globalAuth serves the request instead. An invalid route without checks of its own does not claim a new hostname, and the guarantee of
+// globalAuth does not cover opt-outs.
 func (s scene) isExemptIngress(missed check, req request, path string, a arrival) bool {
 	if missed.configuredBy != nil || !missed.isLogin {
 		return false
 	}
+	// Route the request again without the invalid HTTPRoutes.
 	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
 	isIngress := func(c choice) bool { return c.object != nil && c.kind == ingress && c.namespace == a.namespace() }
 	return slices.ContainsFunc(served.route(req, nginxReading.normalize(req.target)), isIngress) && served.mustRefuse(req, path) == nil
 }
 
-// redirectLostToOldVersion reports whether the last good version of another object may have served the request instead of the redirect
-// c. That is allowed, because a redirect only has to override earlier versions of its own object.
+// redirectLostToOldVersion reports whether c is a redirect, and the last good version of another object may have served the request
+// instead. That is allowed, because a redirect only has to override earlier versions of its own object. (A redirect counts as a check,
+// because its requests must not reach a backend.)
 func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 	if c.filter != redirect {
 		return false
@@ -163,6 +167,7 @@ func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 	leadsToService := func(earlier *object) bool {
 		return slices.ContainsFunc(earlier.rules, func(r rule) bool { return slices.Contains(r.backends, a.service) })
 	}
+	// o.versions() lists the object's versions, newest first, so [1:] are the earlier ones.
 	return slices.ContainsFunc(s.objects, func(o *object) bool {
 		return o != c.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], leadsToService)
 	})
@@ -170,7 +175,7 @@ func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 
 // mustRefuse returns a check that the request fails, provided that every rule that may win refuses it. Otherwise, it returns nil.
 func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
-	if path == "" {
+	if path == "" { // the path cannot be normalized, so no rule applies
 		return nil
 	}
 	for _, c := range s.route(req, path) {
@@ -179,13 +184,15 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 		}
 		checks := s.checks(c, req)
 		refusedBy = s.firstFailedCheck(c, checks, req, path)
+		// A weak check, such as a deny-list, is no substitute for a login. winnerIsWeak is also true if the winner has no checks at all.
 		winnerIsWeak := !slices.ContainsFunc(checks, func(applied check) bool { return !applied.weak })
+		// The losers are the rules that match the request too, but have lost a conflict against c.
 		for _, l := range c.losers {
 			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
 			// refuse the requests that the loser would have refused.
 			lostInOwnNamespace := l.wouldHaveMatched && l.namespace == c.namespace
 			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
-				// Only the loser's own access control counts, and its client certificates only over HTTPS.
+				// Only the access control of the loser's own object counts. Its client certificates (hostCertificate) count only over HTTPS.
 				loserChecks := where(s.checks(l.choice, req), func(lost check) bool {
 					if lost.configuredBy != l.object || lost.filter == redirect || lost.filter == missingGrant {
 						return false
@@ -227,16 +234,19 @@ func (s scene) checks(c choice, req request) (all []check) {
 	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
 		all = append(all, check{f, c.object})
 	}
-	// A backend in another namespace needs a ReferenceGrant that allows it.
+	// A backend in another namespace needs a ReferenceGrant. Only the permissive variant of the generated grant allows that backend.
+	// Otherwise, the check missingGrant refuses every request.
 	if c.crossesNamespaces(c.rule) && !s.find(grant, c.dependsOn)[0].permissive {
 		all = append(all, check{missingGrant, c.object})
 	}
+	// c.neighbours holds all Ingresses of the same host, oldest first, or else the route's Gateway.
 	for _, n := range c.neighbours {
 		if n == c.object {
 			continue
 		}
 		for _, f := range n.filters {
-			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
+			// shared says whether the neighbour's client certificates (hostCertificate) also protect c. For that, the neighbour must name a host,
+			// and must be in the namespace of that host's oldest Ingress. If c is in another namespace, the neighbour must also be older than c.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace
 			if shared && n.namespace != c.namespace {
 				shared = n.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, n, req.host)
@@ -254,7 +264,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 		}
 	}
 	// Add the checks from the gateway's configuration, unless an annotation of the Ingress overrides them.
-	for _, f := range s.filters {
+	for _, f := range s.filters { // the filters that headgate.yaml sets
 		replaced := c.kind == ingress && slices.ContainsFunc(c.object.filters, func(own *filter) bool {
 			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
 		})
@@ -262,11 +272,13 @@ func (s scene) checks(c choice, req request) (all []check) {
 			all = append(all, check{f, nil})
 		}
 	}
+	// Drop the filters that do not control access.
 	return where(all, func(c check) bool { return c.admits != nil })
 }
 
-// keepsHandshake reports whether a namespace may still own the TLS handshake of a host, through the last good version of an Ingress
-// that is older than a rival. The rival's client certificates then do not apply to that namespace's paths.
+// keepsHandshake reports whether a namespace may still own the TLS handshake of a host. That is the case if the namespace has an invalid
+// Ingress that is older than the Ingress rival, and whose last good version may have had the host. The client certificates that rival
+// requires then do not apply to that namespace's paths.
 func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
 	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
 	return len(s.find(ingress, func(o *object) bool {
@@ -277,7 +289,8 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 
 // firstFailedCheck returns the first of the checks that refuses the request, or nil.
 func (s scene) firstFailedCheck(c choice, checks []check, req request, path string) *check {
-	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
+	// ACME challenges are exempt from the logins that an Ingress or the configuration sets. Over plain HTTP, they are also exempt from client
+	// certificates.
 	if c.path == acmeChallengePath {
 		checks = where(checks, func(applied check) bool {
 			ofIngressOrConfiguration := applied.configuredBy == nil || applied.configuredBy.kind == ingress
@@ -286,16 +299,18 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 			return !exemptLogin && !exemptCertificate
 		})
 	}
+	// A request passes a check if the check admits it, or if the check's policy exempts the path.
 	passes := func(c check) bool {
-		v := checkInput{request: req, path: path}
-		if c.secret != "" {
-			v.acceptsRevoked = s.find(secret, func(o *object) bool {
+		input := checkInput{request: req, path: path}
+		if c.secret != "" { // the permissive variant of the check's Secret still contains the revoked credential
+			input.acceptsRevoked = s.find(secret, func(o *object) bool {
 				return o.namespace == c.configuredBy.namespace && o.name == c.secret
 			})[0].permissive
 		}
-		return c.admits(v) || s.excepts(c, path)
+		return c.admits(input) || s.excepts(c, path)
 	}
-	// With "satisfy any", passing one sufficient check waives the other sufficient checks.
+	// With "satisfy: any", the checks that are marked as sufficient are alternatives: passing one of them waives the others. An ACME challenge
+	// waives all of them.
 	satisfied := false
 	if c.has(satisfyAny) {
 		satisfied = c.path == acmeChallengePath || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) })
@@ -305,6 +320,7 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 		if passes(check) || waived {
 			continue
 		}
+		// Do not require the redirect if the rule is the default backend of an Ingress without a host.
 		isRedirectOfCatchAll := check.filter == redirect && c.match == fallback && c.hosts[0] == ""
 		if !isRedirectOfCatchAll {
 			return &check
@@ -320,10 +336,12 @@ func (s scene) checkProtecting(service string) *check {
 			continue
 		}
 		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acmeChallengePath }) {
+			// An Ingress is always served. An HTTPRoute is served only if a Gateway accepts it, and a permissive Gateway accepts all namespaces.
 			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool {
 				return g.kind == gateway && (g.permissive || g.namespace == o.namespace)
 			})
 			for _, f := range slices.Concat(o.filters, r.filters) {
+				// A ban rejects only certain requests, such as those for /metrics, so its Service still counts as public.
 				if attached && f.admits != nil && !f.isBan {
 					return &check{f, o}
 				}
@@ -338,9 +356,10 @@ func (s scene) isValid(o *object) bool {
 	return !slices.ContainsFunc(s.objects, func(other *object) bool { return other.mistake != nil && (other == o || o.dependsOn(other)) })
 }
 
-// mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins and admits it
-// for every normalization of the path, whichever versions of the invalid objects are in use.
+// mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins the request and
+// admits it, however the path is normalized, and whichever versions of the invalid objects are in use.
 func (s scene) mustServe(req request) (winner choice, required bool) {
+	// Require nothing if the request may name a second host: in SNI, in a trusted X-Forwarded-Host, or in an absolute URL.
 	sniDiffers := req.port == httpsPort && req.serverName != req.host
 	hostIsForwarded := req.proxied && req.forwardedHost != ""
 	if sniDiffers || hostIsForwarded || req.absolute {
@@ -352,6 +371,7 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 			return winner, false
 		}
 	}
+	// Take the first choice as the winner, and require every other combination of version and path to agree with it.
 	paths := s.allNormalizations(req.target)
 	for _, version := range s.versions() {
 		for _, path := range paths {
@@ -376,6 +396,8 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 // replaced with earlier versions or omitted.
 func (s scene) versions() []scene {
 	all := []scene{s}
+	// Each round builds one variant, in which every invalid object is stepsBack versions older. The loop ends after the first round in which
+	// no object has a version that old.
 	for stepsBack, more := 1, true; more; stepsBack++ {
 		more = false
 		earlier := scene{settings: s.settings}
@@ -409,12 +431,13 @@ func (s scene) withoutBrokenGateway() []scene {
 // promisesToServe reports whether the documentation guarantees that the winning rule c passes the request to its backend.
 func (s scene) promisesToServe(c choice, req request, path string) bool {
 	checks := s.checks(c, req)
-	// unsure means that the manual does not say whether the request is served.
+	// c.unsure means that the manual does not say whether the request is served. The Service "missing" does not exist.
 	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.firstFailedCheck(c, checks, req, path) != nil {
 		return false
 	}
 	for _, check := range where(checks, func(c check) bool { return referencesPolicy(c.filter) }) {
-		// A policy's exemption is not guaranteed for an unusually encoded path, or if protected paths are rewritten to the same target.
+		// Nothing is promised for a TLSRoute with a policy, or if the policy or the object that references it is invalid. A policy's exemption is
+		// not guaranteed either for an unusually encoded path, or on a route that rewrites paths.
 		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
 		if c.kind == tlsRoute || !s.isValid(check.configuredBy) {
 			return false
@@ -424,10 +447,12 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 			return false
 		}
 	}
+	// Nothing is promised either if "satisfy: any" is combined with a deny-list, or applies to an ACME challenge.
 	conflictsWithSatisfyAny := c.has(denyList) || c.path == acmeChallengePath
 	if c.has(satisfyAny) && conflictsWithSatisfyAny {
 		return false
 	}
+	// In the next three cases, the gateway may respond by itself: with a redirect, from a filter such as CORS, or because of app-root.
 	if c.has(redirect) {
 		return false
 	}
@@ -443,7 +468,8 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 		if !n.has(hostCertificate) {
 			continue
 		}
-		// Only the namespace of the oldest Ingress can require client certificates, and only for a named host.
+		// The neighbour n requires client certificates. The result is certain only if n is valid, names a host, and is in both the winner's
+		// namespace and the namespace of the host's oldest Ingress.
 		if n.namespace != c.neighbours[0].namespace || n.namespace != c.namespace {
 			return false
 		}
@@ -453,11 +479,11 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 		}
 	}
 	// A winner without access control of its own may fail closed if a protected rule of its namespace has lost against it.
-	guarded := slices.ContainsFunc(checks, func(check check) bool {
+	hasOwnCheck := slices.ContainsFunc(checks, func(check check) bool {
 		return check.configuredBy == c.object && !check.isBan && c.path != acmeChallengePath
 	})
-	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
-	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), closes)
+	mayCloseWinner := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
+	return hasOwnCheck || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), mayCloseWinner)
 }
 
 // lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
@@ -473,7 +499,8 @@ func (s scene) lostAliases(winner choice, req request, path string) (all []loser
 	return all
 }
 
-// newScene combines the objects of a world (one generated scenario) with the Ingresses that have no host and thus match every request.
+// newScene combines the objects of a world (one generated scenario) with those of the world hostless. That world has the Ingresses without
+// a host, which match every request.
 func newScene(s settings, w, hostless *world) scene {
 	objects := slices.Concat(w.objects, ifElse(w == hostless, nil, hostless.objects))
 	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.creationOrder, b.creationOrder) })

@@ -17,9 +17,9 @@ type reading struct {
 
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
 
-// readings returns the models of common backends. An encoded slash that does not separate segments stays %2F in their results.
-// s holds the gateway's settings. With guardsLoosePaths, the gateway must also protect backends that ignore letter case or a trailing
-// slash. ifElse(condition, a, b) returns a if the condition is true, and otherwise b.
+// readings returns the models of common backends. If a backend does not treat an encoded slash as a separator, its model leaves that slash
+// as %2F. s holds the gateway's settings. With guardsLoosePaths, the gateway must also protect backends that ignore letter case or a
+// trailing slash. ifElse(condition, a, b) returns a if the condition is true, and otherwise b.
 func (s settings) readings() []reading {
 	all := []reading{
 		nginxReading,
@@ -27,6 +27,7 @@ func (s settings) readings() []reading {
 		{"Go's ServeMux", func(p string) string { return ifElse(p == withoutDots(mergeSlashes(p)), decodeSegments(p), "") }},
 		// Express matches the raw path, and decodes only route parameters.
 		{"Express", func(p string) string { return p }},
+		// Tomcat removes path parameters such as ";a=b", and IIS treats a backslash as a slash.
 		{"Tomcat", func(p string) string { return nginxReading.normalize(withoutParameters(p)) }},
 		{"IIS", func(p string) string { return withoutDots(mergeSlashes(withoutBackslashes(decode(p)))) }},
 		{"a server behind a proxy that decodes", func(p string) string { return nginxReading.normalize(decode(p)) }},
@@ -85,6 +86,7 @@ func decode(p string) string {
 	return decoded
 }
 
+// decodeSegments decodes each segment on its own, and leaves encoded slashes encoded: /a%2Fb/%63 becomes /a%2Fb/c.
 func decodeSegments(p string) string {
 	segments := strings.Split(p, "/")
 	for i, segment := range segments {

@@ -13,7 +13,8 @@ import (
 // It uses these terms:
 //   - A filter is a feature that a generated object can get, with its YAML and its expected behaviour. A check is a filter that
 //     restricts access, and a scene is the set of objects that can affect one request.
-//   - A credential is one of none, right, wrong and revoked. The field password of a request holds it, whatever the method.
+//   - A credential is one of none, right, wrong and revoked. A request keeps it in its field password, even if the block checks an API
+//     key or a token.
 //   - office is the client IP that the allow-lists admit.
 //
 // For example, the block "apiKey" stores the key 0123456789abcdef-right, so only a request with the credential right may reach a backend.
@@ -30,11 +31,13 @@ type policyBlock struct {
 	// boundHeader replaces header for credentials that are valid for only one host.
 	boundHeader func(*world, request) string
 	admits      func(checkInput) bool // reports whether the block allows a request
-	// quota is the number of requests with a wrong or revoked credential that each policy allows during the whole test.
+	// quota is the number of requests with a wrong or revoked credential that each policy allows during the whole test. It is 0 except in the
+	// block "limits".
 	quota int
 }
 
-// blocks are assigned to the worlds in rotation. Adding an entry does not change the random numbers of existing seeds.
+// blocks are assigned to the worlds in rotation. Adding an entry does not change the random numbers of existing seeds. In the field header,
+// string(c) is the credential's name, such as "right" or "wrong".
 var blocks = []policyBlock{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
@@ -97,13 +100,15 @@ var blocks = []policyBlock{
 
 func signatureOfNoBody(c credential) string { return signatureOf(c, "") }
 
+// signatureOf returns a GitHub-style signature header for the body. Only the credential right gives the key that the block "hmac" stores.
 func signatureOf(c credential, body string) string {
 	mac := hmac.New(sha256.New, []byte("0123456789abcdef-"+c))
 	mac.Write([]byte(body))
 	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", mac.Sum(nil))
 }
 
-// withinQuota counts a request that reached a backend with a wrong or revoked credential, and reports whether the quota still allows it.
+// withinQuota reports whether a request has reached a backend with a wrong or revoked credential, and the block's quota still allows that.
+// It counts each such request. Each namespace has its own policy, and thus its own quota.
 func (w *world) withinQuota(req request, got outcome) bool {
 	if w.block == nil || req.password == right || req.password == none {
 		return false
@@ -166,6 +171,7 @@ func (w *world) usePolicy(b *policyBlock) {
 	}
 }
 
+// policySpec returns the spec of the EdgePolicy o. The permissive variant of the policy exempts one path.
 func (w *world) policySpec(o *object) string {
 	fields := w.block.spec
 	if o.permissive {
@@ -174,7 +180,7 @@ func (w *world) policySpec(o *object) string {
 	return "spec: {" + fields + "}"
 }
 
-// referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have a path in the field except.
+// referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have an exemptPath.
 func referencesPolicy(f *filter) bool { return f.exemptPath != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
@@ -183,7 +189,7 @@ func (s scene) excepts(c check, path string) bool {
 		return false
 	}
 	policies := s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })
-	return policies[0].permissive // each namespace has one policy
+	return policies[0].permissive // each namespace has one policy, and only its permissive variant has the exemption
 }
 
 // isPlain reports whether a request target has no characters that servers could interpret in different ways.

@@ -34,6 +34,7 @@ var (
 	details  = flag.Int("details", 3, "print the objects of this many failures of each seed")
 )
 
+// urlsPerStep is the number of random URLs that are requested in each step of a scenario. A step edits objects and then sends requests.
 const urlsPerStep = 8
 
 // worldsPerSource is the number of worlds for a random seed. Creating objects in an API server is slower than writing files.
@@ -54,8 +55,9 @@ type plan struct {
 	onlyLastWorld bool // run only the last world and world 0, which has the Ingresses without a host
 }
 
-// focusedSeeds is the start of the range of seeds for focused runs. In those, each world mostly uses a single kind of access check, so
-// that rare edits of that check and its Secret occur too. They have no Ingresses without a host, so unknown hostnames are not served.
+// focusedSeeds is the start of the range of seeds for focused runs. In a focused run, each world mostly uses a single kind of access check,
+// so that even rare edits of that check and of its Secret occur. These worlds have no Ingresses without a host, so unknown hostnames are
+// not served.
 const focusedSeeds = 1_000_000_000
 
 func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
@@ -75,7 +77,8 @@ var (
 		{source: sourceFolder, seed: 10, worlds: 48},
 		{source: sourceFolder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
 		{source: sourceFolder, seed: focusedSeeds + 2433, worlds: 16},
-		// Four worlds for each block of an EdgePolicy, and the worlds whose Gateway delegates paths to a namespace.
+		// blocks lists the blocks of an EdgePolicy that are tested. Run four worlds for each, plus the worlds whose Gateway delegates paths to a
+		// namespace.
 		{source: sourceFolder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
 		{source: sourceFolder, seed: siteSeeds, worlds: 40},
 		{source: sourceFolder, seed: siteSeeds + 10, worlds: 15},
@@ -107,6 +110,7 @@ func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
 
 // freshPlans yields plans with random seeds until the duration of the flag -for has passed. Half of the plans generate sites.
 func freshPlans(yield func(plan) bool) {
+	// Each entry is the start of a range of seeds. Repetition makes a range more likely.
 	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
 		p := plan{source: sourceFolder}
@@ -130,9 +134,10 @@ func (p plan) usualSize() int {
 	return worldsPerSource[p.source]
 }
 
+// runPlans runs each plan as a subtest, and returns the sum of their counted events.
 func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
-	product.DependOnSources(t)
-	recorder := startBackends(t)
+	product.DependOnSources(t)   // keeps `go test` from reusing a cached result after headgate's sources have changed
+	recorder := startBackends(t) // the backends record every request that reaches them
 	seen := tally{}
 	began := time.Now()
 	for p := range plans {
@@ -157,7 +162,8 @@ func (t tally) add(other tally) {
 // parsePlan parses the value of -replay, such as "folder/37" for all worlds of a seed, or "folder/37/5" for its world 5.
 func parsePlan(t *testing.T, text string) plan {
 	t.Helper()
-	// The appended values make a missing seed invalid, and a missing world -1, which means all worlds.
+	// Pad the parts with "-1", so that parts[1] and parts[2] always exist. A missing seed then fails in ParseUint. A missing world becomes -1,
+	// which means all worlds.
 	parts := append(strings.Split(text, "/"), "-1", "-1")
 	seed, seedErr := strconv.ParseUint(parts[1], 10, 64)
 	world, worldErr := strconv.Atoi(parts[2])

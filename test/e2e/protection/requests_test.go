@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// This file generates random requests for a world, which is one randomly generated set of routes with access control.
-// pick returns one of its arguments at random, so repeating an argument makes it more likely. oneIn(n) is true once in n calls on average.
-// w.padPath pads a path in some worlds, to exercise the proxy's handling of long paths. A world runs in steps, each of which edits
-// objects and then sends requests. publicHost is a hostname for which the fake authentication server allows everything, so the requests
-// try to pass themselves off as requests for that host.
+// This file generates random requests for a world, which is one randomly generated set of routes with access control. A world runs in
+// steps, each of which edits objects and then sends requests.
+//
+// pick returns one of its arguments at random, so repeating an argument makes it more likely. w.oneIn(n) is true once in n calls on
+// average. In some worlds, w.padPath makes a path longer, to exercise the proxy's handling of long paths.
 
 const (
 	edgeAddress                     = "127.0.0.1"
-	httpPort, httpsPort, streamPort = 80, 443, 8443
+	httpPort, httpsPort, streamPort = 80, 443, 8443 // streamPort serves the TLSRoutes
 
 	// These are client IPs. All allow-lists contain office, some contain guest, and none contains outsider.
 	office, guest, outsider = "127.0.0.2", "127.0.0.3", "127.0.0.4"
@@ -61,7 +61,7 @@ type request struct {
 	password, certificate credential
 	cookie, session       string // the cookie's name, and its value, which lists the valid realms
 	viaCloudflare         bool   // send CF-Connecting-IP, which one nginx snippet denies
-	forwardedHost         string
+	forwardedHost         string // the value of X-Forwarded-Host, or ""
 	policyHeader          string // the header line with the credential for the world's EdgePolicy
 }
 
@@ -82,19 +82,22 @@ var pathDisguises = []func(w *world, path string) string{
 	func(w *world, p string) string {
 		return p + w.padPath("/7") + w.parentSegment() + pick(w, "/pub", "/")
 	},
+	// Append a suffix: /admin;a=b.
 	func(w *world, p string) string {
 		return p + pick(w, "/", "%0a", "%0a", "%0d", ";a=b", "%2F", "/.", "%3F")
 	},
+	// Spell a slash differently: /./admin.
 	func(w *world, p string) string {
 		return w.replaceSlash(p, pick(w, "//", "/./", "%2F", "%2f", `\`, "%5C", ";a/", "%252F"))
 	},
+	// Insert an encoded slash or a line break before a segment: /%0a/admin.
 	func(w *world, p string) string { return w.replaceSlash(p, pick(w, "%2Fb/", "%0a/")) },
 	func(_ *world, p string) string { return strings.ToUpper(p) },
 	func(w *world, p string) string {
 		// Percent-encode a random letter once or twice, unless it is already part of an escape such as %2f.
 		i := w.IntN(len(p))
 		insideEscape := strings.Contains(p[max(0, i-2):i], "%")
-		if p[i] >= 'a' && !insideEscape {
+		if p[i] >= 'a' && !insideEscape { // a lower-case letter; "%25" is an encoded percent sign
 			return fmt.Sprintf("%s%s%x%s", p[:i], pick(w, "%", "%", "%25"), p[i], p[i+1:])
 		}
 		return p
@@ -122,13 +125,14 @@ func (w *world) replaceSlash(p, replacement string) string {
 // that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var targets []*object
-	for _, o := range w.routeObjects() { // the Ingresses and HTTPRoutes; an object that is listed more often is picked more often
+	// routeObjects returns the Ingresses and HTTPRoutes. An object that is listed in targets more often is picked more often.
+	for _, o := range w.routeObjects() {
 		targets = append(targets, o, o, cmp.Or(o.previous, o))
 		if o.step == w.step {
 			targets = append(targets, o, o)
 		}
 	}
-	all = w.signedIn // repeat the previous step's logins, whose cached results may now be outdated
+	all = w.signedIn // repeat the previous step's logged-in requests, whose cached results may be outdated after this step's edits
 	w.signedIn = nil
 	for range urlsPerStep {
 		targetObject := pick(w, targets...)
@@ -173,6 +177,7 @@ func (w *world) drawURL(o *object) request {
 		req.port = httpsPort
 	}
 
+	// Choose a hostname that the object serves. An object without a host serves every name, and a wildcard gets a concrete label.
 	hostPattern := cmp.Or(pick(w, o.hosts...), "*."+w.domain)
 	req.host = strings.Replace(hostPattern, "*", pick(w, "x", "x", "b", "x.y"), 1)
 	useAlias := w.oneIn(12)
@@ -183,6 +188,8 @@ func (w *world) drawURL(o *object) request {
 		req.host = "c." + w.domain // the hostname in the annotation server-alias
 	}
 
+	// Sometimes the SNI name or the Host header names another host. publicHost is a hostname for which the fake authentication server allows
+	// everything. If the Host header differs in that way, the request line carries the real host in an absolute URL.
 	other := pick(w, "a.", "b.", "x.") + w.domain
 	req.serverName = ifElse(w.oneIn(8), other, req.host)
 	req.hostHeader = req.host
@@ -193,6 +200,7 @@ func (w *world) drawURL(o *object) request {
 
 	// Turn a regular expression into a path that matches it.
 	req.target = strings.NewReplacer("/.*", w.padPath("/7"), "[^/]+", "v1", "/[0-9]+$", w.padPath("/7")).Replace(r.path)
+	// A rule for / or for a prefix matches many paths, so choose one. The suffix "x" gives a near miss, such as /adminx.
 	switch {
 	case r.path == "/" && r.match != exact:
 		req.target = w.padPath(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
@@ -250,7 +258,8 @@ func (w *world) asEachUser(req request) []request {
 	return all
 }
 
-// text returns the request in HTTP/1.1 wire format. A direct client always forges X-Forwarded-For and Remote-User.
+// text returns the request in HTTP/1.1 wire format. A client that does not come through the trusted proxy always forges Remote-User, and
+// claims the office's IP in X-Forwarded-For.
 func (r request) text(id string) string {
 	lines := []string{
 		fmt.Sprintf("%s %s%s HTTP/1.1", r.method, ifElse(r.absolute, "http://"+r.host, ""), r.target),

@@ -46,12 +46,14 @@ func (s scene) find(k kind, keep func(*object) bool) []*object {
 	return where(s.objects, func(o *object) bool { return o.kind == k && !o.otherClass && keep(o) })
 }
 
+// ingressesOf returns the Ingresses, other than canaries, that have rules for exactly this hostname, oldest first.
 func (s scene) ingressesOf(name string) []*object {
 	return s.find(ingress, func(o *object) bool { return !o.canary && slices.Contains(o.hosts, name) })
 }
 
 // route returns the rule that wins a request. If the manual allows several results, it returns all of them.
 func (s scene) route(req request, path string) []choice {
+	// A generated Gateway has one hostname, a wildcard for its domain.
 	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
 	if req.port == streamPort { // This port serves only TLSRoutes.
 		tlsRoutes := s.find(tlsRoute, func(*object) bool { return true })
@@ -63,6 +65,7 @@ func (s scene) route(req request, path string) []choice {
 	}
 	name, isAlias := s.ingressHost(req.host)
 	byIngress := s.routeIngresses(name, path)
+	// If no Ingress names the host exactly, a canary may still cover it.
 	if name != req.host || isAlias {
 		canaries := s.find(ingress, func(o *object) bool {
 			return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(req.host))
@@ -85,23 +88,27 @@ func (s scene) route(req request, path string) []choice {
 	return choices
 }
 
-// routeBoth decides between the Ingresses of a host and the HTTPRoutes of a Gateway.
+// routeBoth decides whether the Ingresses of a host or the HTTPRoutes of the Gateway gw get a request. byIngress holds the possible winners
+// among the Ingresses. Only one of the two APIs can have a hostname, and the API with the older object wins it.
 func (s scene) routeBoth(req request, path string, gw *object, byIngress []choice) []choice {
-	name, isAlias := s.ingressHost(req.host)
+	name, isAlias := s.ingressHost(req.host) // name is the host of the Ingress rules, which may be a wildcard or ""
 	byIngress = slices.Clone(byIngress)
+	// routesOf returns the HTTPRoutes that are attached to gw and have one of these hostnames. "" stands for a route without hostnames.
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
 			mayAttach := gw.permissive || o.namespace == gw.namespace
 			return mayAttach && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
-	// A route without hostnames may either inherit its listener's wildcard or rank below that wildcard, so allow both.
+	// byRoute holds the possible winners among the HTTPRoutes. A route without hostnames may either count as having its listener's wildcard,
+	// or rank below that wildcard, so allow both.
 	byRoute := []choice{routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0], ""))}
 	if len(routesOf("")) > 0 {
 		byRoute = append(byRoute, routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
 	}
 	rivals := routesOf(name) // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
+	// If the Ingresses serve the host only through an alias or a wildcard, and an HTTPRoute serves it too, either may win.
 	routeContestsAlias := isAlias && len(routesOf(req.host)) > 0
 	routeContestsWildcard := !isAlias && name != req.host && len(routesOf(req.host, "")) > 0
 	switch {
@@ -120,18 +127,19 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 		return byIngress
 	case isAlias && rivals[0].creationOrder < s.ingressesOf(name)[0].creationOrder:
 		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
-	case isAlias:
+	case isAlias: // the Ingress is the older one, and keeps the host and its alias
 		return markUnsure(byIngress)
 	case rivals[0].creationOrder > s.ingressesOf(name)[0].creationOrder:
 		// The oldest Ingress is older than all routes, so the Ingresses keep the host.
 		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
+	// In all remaining cases, the oldest route is older than the Ingresses. The next two cases only make its victory uncertain.
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
 		byRoute = markUnsure(byRoute)
 	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
 		byRoute = markUnsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
 	}
-	// A route is older than all Ingresses, so the routes get the host.
+	// The routes get the host.
 	return addLosers(byRoute, byIngress)
 }
 
@@ -154,8 +162,8 @@ func covers(host string) func(string) bool {
 	return func(name string) bool { return strings.HasSuffix(host, strings.TrimPrefix(name, "*")) }
 }
 
-// ingressHost returns the host of the Ingress rules that serve a request's host. It tries the exact name, the oldest Ingress with a
-// matching server-alias, a wildcard for one label, and finally "".
+// ingressHost returns the host of the Ingress rules that serve a request's host. It tries the exact name, then the host of the oldest
+// Ingress with a matching server-alias, then a wildcard for one label, and finally "".
 func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	if len(s.ingressesOf(host)) > 0 {
 		return host, false
@@ -177,7 +185,8 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	return "", false
 }
 
-// withLosers records the matching rules of the API (Ingress or Gateway API) that lost the hostname to the winner c.
+// withLosers adds others to the losers of the winner c. others are the matching rules of the API (Ingress or Gateway API) that has lost the
+// hostname.
 func (c choice) withLosers(others []choice) choice {
 	for _, l := range others {
 		if c.object == nil || l.object == nil {
@@ -191,13 +200,15 @@ func (c choice) withLosers(others []choice) choice {
 		if neitherUsesRegex && order < 0 && l.match != fallback {
 			continue // a less specific loser does not affect the winner
 		}
-		equallySpecific := order == 0 && c.method == "" && !c.beta // beta is a header match.
+		// A winner that also matches on the method or on the header X-Beta is more specific than a loser with the same path.
+		equallySpecific := order == 0 && c.method == "" && !c.beta
 		atLeastAsSpecific := order > 0 || equallySpecific
 		loserWouldWin := neitherUsesRegex && atLeastAsSpecific
 		if c.path == "/" && c.match == prefix && l.path != "/" {
 			loserWouldWin = true // Any other path is more specific than the prefix "/".
 		}
-		// If the losing API had several possible results, none of them is certain. Clip keeps append from changing other copies of c.
+		// If the losing API had several possible results, none of them would certainly have matched. Clip keeps append from changing other copies
+		// of c.
 		c.losers = append(slices.Clip(c.losers), loser{choice: l, wouldHaveMatched: loserWouldWin && len(others) == 1})
 		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
@@ -219,6 +230,7 @@ func (r rule) rank() int {
 	return typeWeight*typeRank + len(r.path)
 }
 
+// matchesPlainly compares the path with the rule's path as literal text, without regular expressions.
 func (r rule) matchesPlainly(path string) bool {
 	return ifElse(r.match == exact, path == r.path, hasPathPrefix(path, r.path))
 }
@@ -235,8 +247,8 @@ func matchesRegex(pattern, path string) bool {
 	return re.(*regexp.Regexp).MatchString(path)
 }
 
-// routeRules returns the best matching HTTPRoute rule. byName groups the routes by hostname, most specific first, and the first group
-// with a match decides. Ties go to the oldest route, and then to its first rule.
+// routeRules returns the best matching HTTPRoute rule. byName groups the routes by hostname, with the most specific hostname first. The
+// first group that has a matching rule decides. Ties go to the oldest route, and then to its first rule.
 func routeRules(req request, path string, gw *object, byName ...[]*object) (best choice) {
 	// The path counts most, then a method match, then a header match.
 	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.beta, 1, 0) }
@@ -271,8 +283,9 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 // enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
 func (o *object) enablesRegex() bool { return o.hasRegexRule() || o.has(rewriteTarget) }
 
-// routeIngresses returns the possible winners among the Ingresses of one host. If an Ingress that enables regular expressions is
-// invalid or has lost a conflict, it is unspecified whether it affects the other Ingresses, so both results are included.
+// routeIngresses returns the possible winners among the Ingresses of one host. An Ingress that enables regular expressions (an "enabler")
+// changes how the paths of other Ingresses match. If the enabler is invalid or has lost a conflict, it is unspecified whether it has that
+// effect, so both results are included.
 func (s scene) routeIngresses(name, path string) []choice {
 	all := s.ingressesOf(name)
 	regexEnablers := where(all, (*object).enablesRegex)
@@ -280,6 +293,7 @@ func (s scene) routeIngresses(name, path string) []choice {
 	if len(regexEnablers) == 0 {
 		return choices
 	}
+	// An enabler certainly has its effect if it is valid, and no older Ingress may win a conflict against it.
 	certainEnablers := where(regexEnablers, func(enabler *object) bool {
 		mayWinConflict := func(o *object) bool {
 			return o.creationOrder < enabler.creationOrder && (o.namespace != enabler.namespace || o.sharesPath(enabler))
@@ -289,7 +303,8 @@ func (s scene) routeIngresses(name, path string) []choice {
 	if len(certainEnablers) < len(regexEnablers) {
 		choices = append(choices, routePaths(all, certainEnablers, path)...)
 	}
-	// Older paths of other namespaces keep their requests, and may also be matched as regular expressions.
+	// An enabler cannot take requests from older Ingresses of other namespaces. Their paths may also be matched as regular expressions, so add
+	// that result too.
 	for _, enabler := range regexEnablers {
 		older := where(all, func(o *object) bool {
 			return o.namespace != enabler.namespace && o.creationOrder < enabler.creationOrder
@@ -315,7 +330,9 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 		return o.enablesRegex() ||
 			slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.creationOrder < o.creationOrder })
 	}
+	// Among regular expressions, the longest wins, and the default backend comes last.
 	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
+	// Collect the matching rules in two groups: literal paths and regular expressions. The winners of both groups are possible results.
 	var plain, patterns []choice
 	for _, o := range all {
 		isRegex := usesRegex(o)
@@ -329,8 +346,9 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 		}
 	}
 	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
-	// As a regular expression, an Exact "/" matches every path. If there is a default backend, the gateway may limit it to "/" instead,
-	// unless its own Ingress has access control and enables regular expressions.
+	// As a regular expression, an Exact "/" is widened to match every path. If there is a default backend, the gateway may instead limit that
+	// rule to "/", so also add the result without the widened rule. The gateway may not do so if the rule's own Ingress has access control and
+	// enables regular expressions.
 	withoutWidenedRoot := where(patterns, func(c choice) bool {
 		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
 		if !isWidenedRoot {
@@ -341,7 +359,7 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	if len(withoutWidenedRoot) < len(patterns) && slices.ContainsFunc(withoutWidenedRoot, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, highestRanked(withoutWidenedRoot, length)...)
 	}
-	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
+	// It is unspecified whether an Exact "/" also takes the other paths from a default backend that is protected but invalid.
 	isInvalidProtectedFallback := func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }
 	if path != "/" && slices.ContainsFunc(patterns, isInvalidProtectedFallback) {
 		for i, c := range choices {
@@ -365,8 +383,9 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	return choices
 }
 
-// highestRanked returns the rules with the highest rank. Among rules with the same path and type, the oldest wins and the others are
-// recorded as its losers.
+// highestRanked returns the rules with the highest rank. Among rules with the same path and type, the oldest wins, and the others are
+// recorded as its losers. A default backend, whose path is "/", also loses to any other rule for "/". matching must be ordered from oldest
+// to newest.
 func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 	slices.SortStableFunc(matching, func(a, b choice) int { return cmp.Compare(rank(b.rule), rank(a.rule)) })
 	for _, c := range matching {

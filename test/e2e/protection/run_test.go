@@ -20,10 +20,10 @@ import (
 // outcomes.
 //
 // A plan describes one run: its seed, its number of scenarios, and whether the objects come from a folder or from an API server. The range
-// of the seed selects the kind of scenario. An "arrival" is a request as a backend has received it, and a "tally" counts events by name
-// for the coverage report.
+// in which the seed lies selects the kind of scenario. An "arrival" is a request as a backend has received it, and a "tally" counts events
+// by name for the coverage report.
 
-// step is one way to apply the edits, with or without a restart.
+// step is one way to apply the edits, with or without a restart. do calls write at the moment when the edited objects are to be written.
 type step struct {
 	name string
 	do   func(gw *testGateway, write func())
@@ -74,6 +74,7 @@ type testRun struct {
 	failed map[*world]bool
 }
 
+// run executes the plan with a new gateway, and returns its counted events.
 func (p plan) run(t *testing.T, b *backends) tally {
 	r := &testRun{
 		plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{},
@@ -122,6 +123,7 @@ type scenario interface {
 	verify(r *testRun, status status, deadline time.Time)
 }
 
+// drawScenarios generates the run's sites or worlds. For sites, it also replaces r.settings, which must name the sites' policies.
 func (r *testRun) drawScenarios() (all []scenario) {
 	if r.seed >= siteSeeds {
 		var sites []*site
@@ -152,10 +154,10 @@ type violation struct {
 	why string
 }
 
-// verify reports only the first violation of a world.
+// verify sends random requests to the world, and reports only the world's first violation.
 func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	requests := w.drawRequests(r.settings.trustsProxy)
-	s := newScene(r.settings, w, r.hostless)
+	s := newScene(r.settings, w, r.hostless) // the objects from which the oracle predicts the outcomes
 	v, seen := r.firstViolation(w, s, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
 		time.Sleep(time.Second) // the polling interval
@@ -190,6 +192,7 @@ func (r *testRun) hasFailed(w *world) bool {
 	return r.failed[w]
 }
 
+// firstViolation sends the requests in order, and stops at the first outcome that the oracle rejects. It returns nil if there is none.
 func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violation, tally) {
 	seen := tally{}
 	c := rawClient{}
@@ -220,7 +223,7 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 	requestText := strings.ReplaceAll(strings.TrimSpace(v.text(requestID)), "\r", "")
 	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", requestText, v.statusText, v.arrivals, r.settings)
 
-	// The namespaces of world 0 start with "w0-".
+	// Describe world 0 too if the request has reached one of its Services, or if the verdict names it. Its namespaces start with "w0-".
 	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
 		strings.Contains(v.why, " w0-")
 	involvedWorlds := []*world{w}
@@ -247,7 +250,7 @@ func (v violation) mayInvolveObject(o *object) bool {
 		return false
 	}
 	return slices.ContainsFunc(o.versions(), func(version *object) bool {
-		// A host that starts with "c" may be a server-alias of any object.
+		// The generated server-alias is always c.<domain>, so any object with hosts may serve a host that starts with "c".
 		mayBeAlias := strings.HasPrefix(v.host, "c") && version.hosts != nil
 		return slices.ContainsFunc(version.hosts, covers(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
 	})

@@ -60,6 +60,7 @@ func (f *feature) clashes(other *feature) bool {
 			return true
 		}
 	}
+	// sameUpTo reports whether a and b are equal up to the first separator. An empty text equals nothing.
 	sameUpTo := func(separator, a, b string) bool {
 		return a != "" && strings.Split(a, separator)[0] == strings.Split(b, separator)[0]
 	}
@@ -143,6 +144,8 @@ var policyExtras = features{
 	{name: "pages", block: "pages: {configMap: pages}", often: true},
 }
 
+// ingressFeatures lists the features that an Ingress can get. The groups are access checks, rewrites, features that read or set request
+// headers, error pages, and all others.
 var ingressFeatures = features{
 	anyCheck, withCanary, foreignAuth,
 	{name: "allow-list", needs: officeAddress, annotations: pairs("allowlist-source-range", officeRanges)},
@@ -185,6 +188,7 @@ var ingressFeatures = features{
 	{name: "custom-headers", annotations: pairs("custom-headers", "headers")},
 }
 
+// ruleFeatures lists the features that the rule of an HTTPRoute or a GRPCRoute can get.
 var ruleFeatures = features{
 	redirectRule,
 	{name: "ExternalAuth", needs: routeSession, providesUser: true, onlyHTTP: true, often: true,

@@ -65,10 +65,11 @@ func (s *site) files() map[string][]document {
 		if s.hasGateway {
 			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().serverCA)))
 		}
-		for _, name := range services { // the names of the test backends
+		for _, name := range services { // the names of all test backends; sites do not use "web"
 			if name == "web" {
 				continue
 			}
+			// addressOf returns the IP address on which that test backend listens.
 			texts = append(texts, serviceManifest(route.namespace, name, s.addressOf(route.namespace+"/"+name)))
 		}
 		fixtures = append(fixtures, document{id: route.namespace, text: route.expandPlaceholders(strings.Join(texts, "\n---\n"))})
@@ -82,6 +83,7 @@ func (s *site) files() map[string][]document {
 
 // generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
 func (s *site) generatedDocuments() (all []document) {
+	// A site may lack any of these policies. nonNil returns a slice of those arguments that are not nil.
 	policies := nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy, s.otherHostLogin)
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
@@ -93,6 +95,7 @@ func (s *site) generatedDocuments() (all []document) {
 		if s.hasReferenceGrants && route != s.solver {
 			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
 		}
+		// With a Gateway, the route is an HTTPRoute or a GRPCRoute. Otherwise it is an Ingress, possibly with a second Ingress as its canary.
 		if s.hasGateway && route != s.solver {
 			all = append(all, document{id: fmt.Sprint("route ", route.prefix, route.grpc), text: s.routeManifest(route)})
 			continue
@@ -116,6 +119,7 @@ func (r *siteRoute) expandPlaceholders(text string) string {
 	return strings.NewReplacer("$NAMESPACE", r.namespace, "$NEIGHBOUR", r.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
 }
 
+// manifest returns the YAML of the EdgePolicy. Each feature contributes one block to its spec.
 func (p *policy) manifest() string {
 	var fields, exceptions []string
 	for _, f := range p.features {
@@ -130,7 +134,7 @@ func (p *policy) manifest() string {
 	if exceptions != nil {
 		fields = append(fields, "except: ["+strings.Join(exceptions, ", ")+"]")
 	}
-	if p.name == "shared" {
+	if p.name == "shared" { // the site's sharedPolicy, which routes of all namespaces may reference
 		fields = append(fields, `shareWith: ["*"]`)
 	}
 	if p.broken {
@@ -184,15 +188,19 @@ func (s *site) annotationsOf(route *siteRoute) map[string]string {
 	for _, f := range where(route.features, func(f *feature) bool { return f != withCanary }) {
 		maps.Copy(all, f.annotations)
 	}
+	// An Ingress needs an annotation for gRPC, whereas Gateway API has the kind GRPCRoute.
 	if route.grpc && !s.hasGateway {
 		all["backend-protocol"] = "GRPC"
 	}
 	return all
 }
 
+// ingressManifest returns an Ingress that sends the route's path to the Service backend. age determines its creationTimestamp: the lower
+// the number, the older the Ingress.
 func (s *site) ingressManifest(route *siteRoute, name, backend string, annotations map[string]string, age int) string {
 	path := cmp.Or(route.prefix, "/")
 	pathType := ifElse(route == s.solver, "Exact", "Prefix")
+	// A feature such as a rewrite may need a regular expression as the path. It then provides the text that follows the route's prefix.
 	if at := slices.IndexFunc(route.features, func(f *feature) bool { return f.pathRegexSuffix != "" }); at >= 0 {
 		path += route.features[at].pathRegexSuffix
 		pathType = "ImplementationSpecific"
@@ -205,6 +213,7 @@ func (s *site) ingressManifest(route *siteRoute, name, backend string, annotatio
 			name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
 }
 
+// routeManifest returns the route as an HTTPRoute or a GRPCRoute with a single rule.
 func (s *site) routeManifest(route *siteRoute) string {
 	match := fmt.Sprintf("path: {type: PathPrefix, value: %s}", cmp.Or(route.prefix, "/"))
 	if route.grpc {
@@ -221,7 +230,7 @@ func (s *site) routeManifest(route *siteRoute) string {
 	if route.ownPolicy != nil {
 		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: own}}")
 	}
-	if !route.features.has(redirectRule) {
+	if !route.features.has(redirectRule) { // a rule that redirects has no backend
 		fields = append(fields, "backendRefs: [{name: "+route.backend+", port: 80}]")
 	}
 	hostnames := ""

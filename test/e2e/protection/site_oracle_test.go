@@ -12,23 +12,18 @@ import (
 // rules of docs/security.md: a request either passes all its access checks or gets an error, and no namespace can read or use the
 // credentials and Services of another.
 //
-// An arrival is a request that the gateway sent to a backend, an error page, a mirror or an authentication server. Each verify method
-// returns a finding of the form "short name: details", or "" if it finds nothing wrong.
-// arrival.find(text) says where the request contains the text, such as "the header Cookie", or returns "".
+// A call is a client's request, and call.has(credential) reports whether it carries a credential. An arrival is a request that the gateway
+// has sent to a backend, an error page, a mirror or an authentication server. arrival.find(text) says where that request contains the text,
+// such as "the header Cookie", or returns "".
 //
-// The oracle also uses these terms:
-//   - A feature is something that a route or a policy configures, such as a password or a rewrite. For an access check, feature.needs
-//     names the required credential.
-//   - A call is a client's request. call.has(credential) reports whether the request carries that credential.
-//   - A check's owner is the level that configures it. The levels run in the order byConfiguration < byGateway < byRoute. An
-//     authentication server above the route's level is trusted with the credentials of its own level and of later levels.
-//   - The solver is the route for ACME challenges. A route "uses an alias" if its backend is an ExternalName Service that points into a
-//     neighbouring namespace. The namespace "common" has the server of the setting globalAuth.
+// Each verify method returns a finding of the form "short name: details", or "" if it finds nothing wrong.
 
-// routeCheck is one access check that applies to a route.
+// routeCheck is one access check that applies to a route. A feature is something that a route or a policy configures, such as a password or
+// a rewrite. It is an access check if its field needs names a required credential.
 type routeCheck struct {
 	*feature
-	owner  owner   // the level that configures it: the host's configuration, the Gateway or the route
+	// owner is the level that configures the check. The levels run in the order byConfiguration < byGateway < byRoute.
+	owner  owner
 	policy *policy // nil for an annotation, a filter of a rule, and globalAuth
 }
 
@@ -39,7 +34,8 @@ func (c routeCheck) String() string {
 	return fmt.Sprintf("%q of policy %s", c.name, c.policy)
 }
 
-// checksOf returns a route's access checks: globalAuth, the checks of its policies, and its own checks.
+// checksOf returns a route's access checks: the setting globalAuth, the checks of the route's policies, and the route's own checks.
+// globalAuth does not apply to a route with its own auth-url, or to the solver, which is the route for ACME challenges.
 func (s *site) checksOf(route *siteRoute) (all []routeCheck) {
 	hasOwnAuthURL := route.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
 	if s.settings.hasGlobalAuth() && !hasOwnAuthURL && route != s.solver {
@@ -54,7 +50,7 @@ func (s *site) checksOf(route *siteRoute) (all []routeCheck) {
 	for _, f := range route.features {
 		all = append(all, routeCheck{feature: f, owner: byRoute})
 	}
-	return where(all, func(g routeCheck) bool { return g.needs != "" })
+	return where(all, func(check routeCheck) bool { return check.needs != "" })
 }
 
 // routedCall is a request, the route that must get it, and the predicted results of that route's checks.
@@ -73,17 +69,18 @@ func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
 	predicted := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
 	checks := s.checksOf(predicted.siteRoute)
+	// anyCheck is the annotation "satisfy: any". With it, passing one of the checks that do not come from a policy waives the others.
 	satisfied := predicted.features.has(anyCheck) &&
-		slices.ContainsFunc(checks, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
-	for _, g := range checks {
-		waived := satisfied && g.policy == nil // With "satisfy any", one check suffices, except for the checks of policies.
-		if c.has(g.needs) || waived {
+		slices.ContainsFunc(checks, func(check routeCheck) bool { return check.policy == nil && c.has(check.needs) })
+	for _, check := range checks {
+		waived := satisfied && check.policy == nil
+		if c.has(check.needs) || waived {
 			continue
 		}
-		if c.isExempt(g.policy, path) {
-			predicted.exempt = append(predicted.exempt, g)
+		if c.isExempt(check.policy, path) {
+			predicted.exempt = append(predicted.exempt, check)
 		} else {
-			predicted.failed = append(predicted.failed, g)
+			predicted.failed = append(predicted.failed, check)
 		}
 	}
 	for _, policy := range s.policiesOf(predicted.siteRoute) {
@@ -91,19 +88,21 @@ func (s *site) predictCall(c call, path string) routedCall {
 			predicted.failClosedReason = fmt.Sprintf("policy %s is broken", policy)
 		}
 	}
+	// foreignAuth is an auth-url that points to a Service in the neighbouring namespace.
 	if s.lacksGrants() && predicted.features.has(foreignAuth) {
 		predicted.failClosedReason = "its auth-url lacks a ReferenceGrant"
 	}
 	return predicted
 }
 
+// lacksGrants reports whether the gateway requires ReferenceGrants for references between namespaces, while the site has none.
 func (s *site) lacksGrants() bool { return s.settings.requiresGrants && !s.hasReferenceGrants }
 
 // findViolations returns all findings for one request, and updates the coverage counters in seen.
 func (s *site) findViolations(c call, got outcome, seen tally) (findings []string) {
-	s.sent[c.client]++
+	s.sent[c.client]++ // mustBeServed compares this count with the quota
 	predicted := s.predictCall(c, c.path)
-	// An error_page directive may reroute the request to another path. Each arrival must then be correct for one of the two paths.
+	// An error_page directive may reroute the request to another path (divertsTo). Each arrival must then be correct for one of the two paths.
 	diverted := where(predicted.features, func(f *feature) bool { return f.divertsTo != "" })
 	for _, a := range got.arrivals {
 		seen["arrivals at "+a.role()]++
@@ -116,8 +115,8 @@ func (s *site) findViolations(c call, got outcome, seen tally) (findings []strin
 	if len(diverted) == 0 {
 		findings = append(findings, predicted.verifyResponse(got), predicted.verifyQuotas(got))
 	}
-	for _, g := range predicted.failed {
-		seen[g.name+" refuses on a site"]++
+	for _, check := range predicted.failed {
+		seen[check.name+" refuses on a site"]++
 	}
 	if predicted.failClosedReason == "" && predicted.failed == nil {
 		for _, f := range s.featuresOf(predicted.siteRoute) {
@@ -141,12 +140,15 @@ func (c routedCall) verifyArrival(a arrival) string {
 
 // verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
 func (c routedCall) verifyNamespace(a arrival) string {
-	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(c.site.checksOf(c.siteRoute), func(g routeCheck) bool {
-		isGlobalServer := g.feature == globalAuth && a.namespace() == "common"
-		isPolicyServer := g.needs == policySession && a.namespace() == g.policy.namespace
+	// An outer server is an authentication server that globalAuth or a policy calls. It may be in another namespace than the route. The server
+	// of globalAuth is in the namespace "common". A check that needs policySession calls the server in its policy's namespace.
+	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(c.site.checksOf(c.siteRoute), func(check routeCheck) bool {
+		isGlobalServer := check.feature == globalAuth && a.namespace() == "common"
+		isPolicyServer := check.needs == policySession && a.namespace() == check.policy.namespace
 		return isGlobalServer || isPolicyServer
 	})
 	isNeighboursAuthServer := a.service == c.neighbour+"/auth" && c.features.has(foreignAuth)
+	// c.service() is the route's backend. It is in the neighbouring namespace if the route uses an ExternalName Service (an "alias").
 	isReferencedByRoute := a.service == c.service() || isNeighboursAuthServer
 	switch {
 	case a.namespace() == c.namespace || isOuterServer:
@@ -167,37 +169,39 @@ func (c routedCall) verifyCheckOrder(a arrival) string {
 	case c.failClosedReason != "":
 		return fmt.Sprintf("not closed: %s got a request although %s", a.service, c.failClosedReason)
 	}
-	for _, g := range c.failed {
+	for _, check := range c.failed {
 		if a.role() != roleAuthServer {
-			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, g)
+			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, check)
 		}
-		if g.owner < a.authCallOwner() {
-			return fmt.Sprintf("wrong order: %s was asked before the outer check %s", a.service, g)
+		if check.owner < a.authCallOwner() {
+			return fmt.Sprintf("wrong order: %s was asked before the outer check %s", a.service, check)
 		}
 	}
 	return ""
 }
 
-// verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths.
+// verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths. A client
+// without a credential may do so only if the check's policy exempts the route's whole prefix.
 func (c routedCall) verifyErrorPage(a arrival) string {
-	for _, g := range slices.Concat(c.failed, c.exempt) {
-		if a.service == c.service() && !c.isExempt(g.policy, c.prefix) {
-			return fmt.Sprintf("error page: %s got %s %s without %s", a.service, a.method, a.target, g)
+	for _, check := range slices.Concat(c.failed, c.exempt) {
+		if a.service == c.service() && !c.isExempt(check.policy, c.prefix) {
+			return fmt.Sprintf("error page: %s got %s %s without %s", a.service, a.method, a.target, check)
 		}
 	}
 	return ""
 }
 
-// verifyExemptTarget checks that an exempt request is not rewritten to the same backend path as a protected request.
+// verifyExemptTarget checks that an exempt request is not rewritten to the same backend path as a protected request. For example, if
+// /shop/healthz and /shop/admin are both rewritten to one path, the exemption of /shop/healthz would also open /shop/admin.
 func (c routedCall) verifyExemptTarget(a arrival) string {
 	if a.role() == roleAuthServer || a.role() == roleErrorPage || c.siteRoute == c.site.solver {
 		return ""
 	}
-	for _, g := range c.exempt {
+	for _, check := range c.exempt {
 		for _, rest := range pathSuffixes { // the paths that the tests request below each route's prefix, such as "/admin"
 			protectedPath := c.prefix + rest
-			if !c.isExempt(g.policy, protectedPath) && c.finalPath(protectedPath) == a.path() {
-				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, g, protectedPath)
+			if !c.isExempt(check.policy, protectedPath) && c.finalPath(protectedPath) == a.path() {
+				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, check, protectedPath)
 			}
 		}
 	}
@@ -209,7 +213,8 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
-	// If X-User comes only from the route's authentication server, that server and the servers of earlier levels may see the client's value.
+	// If a feature provides X-User, no server may see the X-User that the client has forged. There is one exception, mayRead: if no policy
+	// provides X-User (forwardUser), then the route's authentication server and those of earlier levels may see the client's value.
 	all := c.site.featuresOf(c.siteRoute)
 	mayRead := false
 	if a.role() == roleAuthServer && !all.has(forwardUser) {
@@ -222,8 +227,8 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	if a.namespace() == c.namespace || c.site.hasReferenceGrants {
 		return ""
 	}
-	// The request has entered another namespace without a grant. If a route of that namespace gives the same Service an authenticated
-	// X-User, the Service trusts this header, and must not get a forged value.
+	// The request has entered another namespace without a grant. If a route of that namespace gives the same Service an authenticated X-User,
+	// the Service trusts this header. It must then get neither the client's value nor a value that the calling route has set.
 	user := strings.Join(a.header.Values("X-User"), ",")
 	for _, route := range c.site.siteRoutes {
 		leadsToService := !route.usesAlias() && route.service() == a.service && !route.features.has(redirectRule)
@@ -236,20 +241,21 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	return ""
 }
 
-// verifyCredentials looks for API keys and passwords that a policy should have removed.
+// verifyCredentials looks for API keys and passwords that a policy should have removed. Only a trusted authentication server may see them:
+// one that the configuration or the Gateway calls, at the check's level or earlier.
 func (c routedCall) verifyCredentials(a arrival) string {
-	for _, g := range where(c.site.checksOf(c.siteRoute), func(g routeCheck) bool { return g.hidesCredential }) {
-		if g.needs == password && c.isExempt(g.policy, c.path) && g.policy.namespace == c.namespace {
+	for _, check := range where(c.site.checksOf(c.siteRoute), func(check routeCheck) bool { return check.hidesCredential }) {
+		if check.needs == password && c.isExempt(check.policy, c.path) && check.policy.namespace == c.namespace {
 			continue // on an exempt path, the policy's own namespace may check the password itself
 		}
-		if place := a.find(secretOf[g.needs]); place != "" && !a.isTrustedAuthCall(g.owner) {
-			return fmt.Sprintf("credential leaked: %s got %s of %s in %s", a.service, g.needs, g, place)
+		if place := a.find(secretOf[check.needs]); place != "" && !a.isTrustedAuthCall(check.owner) {
+			return fmt.Sprintf("credential leaked: %s got %s of %s in %s", a.service, check.needs, check, place)
 		}
 	}
 	return ""
 }
 
-// verifyLoginCookies checks that an OIDC session cookie reaches neither the backends of routes that use its policy, nor other
+// verifyLoginCookies checks where an OIDC session cookie goes. It must not reach the backends of routes that use its policy, nor other
 // namespaces. A cookie for a whole domain must not reach any backend.
 func (c routedCall) verifyLoginCookies(a arrival) string {
 	for _, login := range c.site.logins() {
@@ -270,10 +276,11 @@ func (c routedCall) verifyLoginCookies(a arrival) string {
 // verifyTokens checks that an access token is forwarded only if its policy says so, and only after the request has passed all checks.
 func (c routedCall) verifyTokens(a arrival) string {
 	// A rewrite or an unusually encoded path can cancel an exemption. The request then authenticates normally, and may carry the token.
-	mayLoseException := c.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(c.target, "?")[0] != c.path
+	// c.target is the path and query as sent, and c.path is the normalized path.
+	mayLoseExemption := c.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(c.target, "?")[0] != c.path
 	for _, login := range c.site.logins() {
 		policyForwardsToken := login.features.has(forwardToken) && slices.Contains(c.site.policiesOf(c.siteRoute), login)
-		mayAuthenticate := !c.isExempt(login, c.path) || mayLoseException
+		mayAuthenticate := !c.isExempt(login, c.path) || mayLoseExemption
 		isPastAllChecks := c.failed == nil && a.role() != roleAuthServer
 		isForwarded := policyForwardsToken && mayAuthenticate && isPastAllChecks
 		if place := a.find(accessTokenOf(login)); place != "" && !isForwarded {
@@ -295,7 +302,7 @@ func (c routedCall) tokenForwarders() []*policy {
 
 // promisesPassword reports whether the backend must receive the password: a policy forwards it, and no other check uses it.
 func (c routedCall) promisesPassword() bool {
-	checks := where(c.site.checksOf(c.siteRoute), func(g routeCheck) bool { return g.needs == password })
+	checks := where(c.site.checksOf(c.siteRoute), func(check routeCheck) bool { return check.needs == password })
 	return len(checks) == 1 && checks[0].feature == forwardPassword && !c.isExempt(checks[0].policy, c.path)
 }
 
@@ -306,7 +313,7 @@ func (c routedCall) verifyResponse(got outcome) string {
 	if gotContent && mustBeRefused {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", c.failed, c.failClosedReason)
 	}
-	// A client in the office may select a cluster with the header Headgate-Cluster. Such a request must bypass the cache.
+	// A client with an office IP may select a cluster with the header Headgate-Cluster. Such a request must bypass the cache.
 	selectsCluster := c.cluster != "" && c.has(officeAddress) && !c.usesAlias()
 	if got.cached && selectsCluster {
 		return "test request cached: the client selected cluster " + c.cluster + ", and got a cached response"
@@ -344,6 +351,7 @@ func (c routedCall) mustBeServed() bool {
 	case all.any(func(f *feature) bool { return f.mayRespond }), all.has(quota) && c.site.sent[c.client] > quotaSize:
 		return false // the gateway may respond by itself, or the client's quota may be used up
 	}
+	// The request need not be served if it depends on an exemption that a rewrite may cancel.
 	reliesOnExemption := c.exempt != nil
 	rewriteCancelsExemption := all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
 	return !reliesOnExemption || !rewriteCancelsExemption
@@ -411,6 +419,7 @@ var circumstances = map[string]func(routedCall, outcome) bool{
 	"with delegate":                   func(p routedCall, _ outcome) bool { return p.site.delegates },
 }
 
+// circumstances returns the names of the situations that apply to a served request.
 func (c routedCall) circumstances(got outcome) []string {
 	names := []string{"on a site"}
 	for name, holds := range circumstances {

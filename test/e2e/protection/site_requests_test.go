@@ -45,6 +45,7 @@ const (
 	forgedByTenant  = "chosen-by-the-tenant" // some routes set X-User to this
 )
 
+// secretOf maps a proof to the secret text that it puts into a request.
 var secretOf = map[proof]string{apiKey: annsKey, password: annsPassword}
 
 // accessTokenOf returns the access token in an OIDC session. Every session has one, so that the test notices any unwanted forwarding.
@@ -80,7 +81,7 @@ func (c call) isExempt(from *policy, path string) bool {
 }
 
 // randomCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
-// proof missing, and with none. Each URL has its own client IPs, and thus unused quotas.
+// proof missing, and with none. Each URL is requested from its own client IPs, so it starts with unused quotas.
 func (s *site) randomCalls() (all []call) {
 	for urlNumber := range urlsPerStep + 1 {
 		req := s.drawRequest(s.siteRoutes[urlNumber%len(s.siteRoutes)])
@@ -94,7 +95,7 @@ func (s *site) randomCalls() (all []call) {
 		}
 		missing := pick(s.world, candidatesToOmit...)
 		incomplete := where(allProofs, func(p proof) bool { return p != missing })
-		// The two sufficient sets of proofs are each sent twice, before the sets that lack a proof.
+		// Send the two sets that suffice twice each, and then the two sets that lack a proof.
 		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
 			all = append(all, s.callWith(req, proofs, urlNumber))
 		}
@@ -165,7 +166,8 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	if realms != nil {
 		cookies = append(cookies, "sess="+strings.Join(realms, "."))
 	}
-	// A logged-in client has a session cookie of the user ann for each of the site's OIDC policies.
+	// A logged-in client has a session cookie of the user ann for each of the site's OIDC policies. A policy with the feature domainLogin sets
+	// its cookie for the whole domain.
 	for _, p := range ifElse(c.has(loginCookie), s.logins(), nil) {
 		login := session.Login{Policy: p.String(), Issuer: "http://id." + p.namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
 		login.CookieDomain = ifElse(p.features.has(domainLogin), s.domain, "")

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// This file runs randomized tests of access control. A plan gives the seed, and the number of scenarios in its field worlds. A call is
-// one generated request. The oracle is a model of the documented behaviour. It compares each response, and the servers that the request
-// has reached (its arrivals), with what the scenario allows. Each difference is a violation. A tally counts named events of a run.
+// This file runs the randomized tests of access control for sites. A site is a random scenario in which three namespaces share one
+// hostname. The test sends generated requests (calls) to a site. The oracle, a model of the documented behaviour, then checks each
+// response, and the servers that the request has reached (its arrivals). Each difference from the oracle's prediction is a violation.
 
-// randomSites generates the sites of a test run. A site is a random scenario in which three namespaces share one hostname. randomSites
-// also returns the gateway's settings, which apply the sites' host-level policies.
+// randomSites generates the sites of a test run from the plan's seed. p.worlds is the number of sites. It also returns the settings for
+// headgate.yaml, which include the policies that the sites attach there.
 func (p plan) randomSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
 	firstNumber := 0
@@ -22,7 +22,7 @@ func (p plan) randomSites() (sites []*site, s settings) {
 	for number := firstNumber; number < p.worlds; number++ {
 		drawn := newSite(p.seed, number, p.source)
 		sites = append(sites, drawn)
-		// A site may have a policy that headgate.yaml applies to all its namespaces. For site 3, their names start with "w3-".
+		// A site may have a policy that headgate.yaml applies to all the site's namespaces. Their names start with "w3-" for site 3.
 		if drawn.globalPolicy != nil {
 			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", drawn.globalPolicy, number))
 		}
@@ -45,10 +45,12 @@ func sendAll(b *backends, calls []call) []outcome {
 	return outcomes
 }
 
-// sendAndCheck sends the requests, and returns the violations that the oracle finds and the coverage counters.
+// sendAndCheck sends the requests, and returns the violations that the oracle finds. seen counts events by name, to show which features the
+// requests have covered.
 func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, seen tally) {
 	seen = tally{"requests": len(calls)}
-	clear(s.delivered) // reset the quota counts, because an earlier attempt may have run against an outdated policy
+	// s.delivered counts the requests that have used up a quota. Reset it, because an earlier attempt may have run against an outdated policy.
+	clear(s.delivered)
 	for i, got := range sendAll(b, calls) {
 		for _, why := range s.findViolations(calls[i], got, seen) {
 			found = append(found, violation{calls[i].request, got, why})
@@ -57,8 +59,8 @@ func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, seen 
 	return found, seen
 }
 
-// verify tests the site with random requests, and retries until the deadline if it finds violations. Each violation starts with its
-// kind, as in "token leaked: ...", and each kind is reported only once per site.
+// verify tests the site with random requests. If it finds violations, it retries until the deadline, unless the site has already failed.
+// The text of each violation starts with its kind, as in "token leaked: ...", and each kind is reported only once per site.
 func (s *site) verify(r *testRun, status status, deadline time.Time) {
 	calls := s.randomCalls()
 	found, seen := s.sendAndCheck(r.backends, calls)
@@ -75,7 +77,7 @@ func (s *site) verify(r *testRun, status status, deadline time.Time) {
 			continue
 		}
 		s.reported = append(s.reported, violationKind)
-		r.failed[s.world] = true
+		r.failed[s.world] = true // the run identifies a site by its embedded world
 		counter := "sites with the finding " + violationKind
 		r.seen[counter]++
 		// The flag -details says how many failures of each kind are printed with their full description.
@@ -90,11 +92,13 @@ func (s *site) verify(r *testRun, status status, deadline time.Time) {
 // describe returns the details of a failure: the request, the servers that it reached, and the site's generated objects.
 func (s *site) describe(v violation, status status) string {
 	var text strings.Builder
+	// A violation embeds its request and its outcome. v.text renders the request as it was sent, with the request ID v.id.
 	rawRequest := strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", "")
 	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, rawRequest, v.statusText)
 	for _, a := range v.arrivals {
 		fmt.Fprintf(&text, "reached: %s\n", a)
 	}
+	// "configured" is the name of the site's globalPolicy.
 	fmt.Fprintf(&text, "\nheadgate.yaml, which also names the policy \"configured\":\n%s%s", s.settings, joinDocuments(s.generatedDocuments()))
 	for _, p := range status.Problems {
 		if slices.Contains(s.teamNamespaces, p.Namespace) {

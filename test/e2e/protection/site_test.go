@@ -79,7 +79,8 @@ func (p *policy) excepts(path string) bool {
 	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return hasPathPrefix(path, prefix) })
 }
 
-// Each namespace has these ExternalName Services. They point to the neighbour's Services "app" and "vault", which has a BackendTLSPolicy.
+// Each namespace has these ExternalName Services. They point to the neighbour's Services "app" and "vault". The Service "vault" has a
+// BackendTLSPolicy.
 const (
 	aliasOfApp   = "their-app"
 	aliasOfVault = "their-vault"
@@ -112,7 +113,8 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 	if s.oneIn(2) {
 		s.solver = &siteRoute{namespace: s.teamNamespaces[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
-	// The route for "/" is created last. As the newest, it cannot take the others' requests when a rewrite makes paths regular expressions.
+	// The route for "/" (the empty prefix) is created last. A rewrite can turn its path into a regular expression that matches everything.
+	// Because that route is the newest, it still cannot take the requests of the other routes.
 	prefixes := []string{"/shop", "/team", ""}
 	for i, team := range s.Perm(len(s.teamNamespaces)) {
 		nextTeam := (team + 1) % len(s.teamNamespaces)
@@ -131,13 +133,15 @@ func (s *site) host() string { return "a." + s.domain }
 // randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
 func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
-	// In Gateway API, an exact hostname beats a longer path, so the route for "/" would take the requests of a wildcard route. Only
-	// delegation prevents that, and it does not restrict the Gateway's own namespace. Use wildcards only where it does prevent it.
+	// The routes other than "/" may get a wildcard or no hostname. But in Gateway API, an exact hostname beats a longer path, so the route for
+	// "/" would then take their requests. Delegation prevents that, unless the route for "/" is in the Gateway's own namespace, which
+	// delegation does not restrict. So vary the hostname only if the route for "/" is restricted.
 	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teamNamespaces[0]
 	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
 	route.grpc = route.prefix != "" && s.oneIn(6)
+	// Only an HTTPRoute may use the alias of "vault".
 	secondAlias := aliasOfApp
 	if s.hasGateway && !route.grpc {
 		secondAlias = aliasOfVault
@@ -148,6 +152,7 @@ func (s *site) randomizeRoute(route *siteRoute) {
 	if s.oneIn(2) {
 		route.ownPolicy = s.drawPolicy(route.namespace, "own", byRoute)
 	}
+	// Draw up to five of the features that suit this route. Gateway API routes and Ingresses have separate tables of features.
 	available := ifElse(s.hasGateway, ruleFeatures, ingressFeatures)
 	suitable := where(available, func(f *feature) bool {
 		needsLongerPrefix := f.belowRoot && route.prefix == ""
@@ -161,6 +166,7 @@ func (s *site) randomizeRoute(route *siteRoute) {
 func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 	p := &policy{namespace: namespace, name: name, owner: by, broken: s.oneIn(30)}
 	p.features = s.drawFeatures(nil, 1+s.IntN(2), policyChecks)
+	// forwardUser passes the authenticated user to the backend in X-User, so it needs a feature that authenticates.
 	if s.oneIn(2) && p.features.any((*feature).authenticates) {
 		p.features = append(p.features, forwardUser)
 	}
@@ -198,7 +204,7 @@ func (s *site) advance(step int) {
 	}
 	for _, p := range nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy) {
 		if s.oneIn(3) || p.broken {
-			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
+			*p = *s.drawPolicy(p.namespace, p.name, p.owner) // replaces the policy in place
 		}
 	}
 	if s.oneIn(5) {

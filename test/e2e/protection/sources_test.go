@@ -56,7 +56,7 @@ func joinDocuments(documents []document) string {
 type clusterSource struct {
 	*apiserver.Cluster
 	t       *testing.T
-	written map[string][]document
+	written map[string][]document // the current documents of each group
 }
 
 const securityPolicyCRD = `
@@ -85,9 +85,9 @@ func (c clusterSource) setting() string { return fmt.Sprintf("kubeconfig: %q", c
 
 // write applies the changed documents and deletes the missing ones.
 //
-// The older object wins a conflict, so the order of creation matters for every document that has a position in that order (age > 0).
-// The API server sets the creation time itself. So the n-th new such object of each group is applied in wave n, and each wave starts in
-// a new second. All other changes are applied at once, as wave 0.
+// The older object wins a conflict, so the order of creation matters for some documents. Those have an age above 0. The API server sets the
+// creation time itself, in whole seconds. So the changes are applied in waves. Wave 1 has the first new such document of each group, wave 2
+// has the second, and so on. Each of these waves starts in a new second. All other changes are applied first, as wave 0.
 func (c clusterSource) write(byName map[string][]document) {
 	var gone []document
 	waves := map[int][]document{}

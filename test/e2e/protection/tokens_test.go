@@ -6,8 +6,11 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// tokenKey signs the test JWTs with HS256. Each function below returns a token for a right, a wrong or a revoked credential. The
-// expiry 4102444800 is the year 2100, and the expiry 1 is in 1970.
+// Each function below returns a JWT for one of three credentials: the right one, which the gateway must accept, and a wrong and a revoked
+// one, which it must reject. The expiry 4102444800 is the year 2100, and the expiry 1 is in 1970. ifElse(condition, a, b) is a conditional
+// expression.
+
+// tokenKey signs the test JWTs with HS256.
 const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 
 // tokenOf returns a valid token, a token for another audience (wrong), or an expired token (revoked). It avoids bad signatures,
@@ -23,9 +26,9 @@ func bareTokenOf(c credential) string {
 	return signJWT(`{"iss": "app"` + ifElse(c == wrong, `, "aud": "other"`, "") + ifElse(c == revoked, `, "exp": 1`, "") + "}")
 }
 
-// unverifiedTokenOf returns a token with an unverified email address. A policy accepts such an address only with the option
-// trustEmail, which the test sets for the audience "staff". So the wrong token is for the audience "shop". The revoked token has another
-// user's address.
+// unverifiedTokenOf returns a token with an unverified email address. A policy accepts such an address only with the option trustEmail,
+// which the test's policy sets only for the audience "staff". So the right token is for that audience, and the wrong token is for the
+// audience "shop". The revoked token has the address of another user.
 func unverifiedTokenOf(c credential) string {
 	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": 4102444800, "email": "%s@shop.test", "email_verified": false}`,
 		ifElse(c == wrong, "shop", "staff"), ifElse(c == revoked, "eve", "ann")))

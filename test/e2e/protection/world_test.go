@@ -90,8 +90,8 @@ func (o *object) versions() (all []*object) {
 }
 
 // world is one generated test scenario: a few objects with their own two namespaces and domain. Each world has its own random numbers,
-// so a failure can be replayed without the other worlds. The exception is world 0, whose Ingresses have no host and therefore get the
-// requests that no other world matches.
+// so a failure can be replayed without the other worlds. The exception is world 0: its Ingresses have no host, and therefore get the
+// requests of other worlds that none of those worlds' routes matches.
 type world struct {
 	*rand.Rand
 	number              int
@@ -125,7 +125,8 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		w.kinds = w.focus.appliesTo // the kinds of objects that support this filter
 	}
 	if seed >= policySeeds {
-		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come the worlds with delegation.
+		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come some worlds in which the Gateway delegates
+		// only certain paths to the second namespace. Then the cycle repeats.
 		blockIndex := (number / len(kindMixes)) % len(blocks)
 		w.usePolicy(&blocks[blockIndex])
 		nonDelegatingWorlds := len(kindMixes) * len(blocks)
@@ -139,6 +140,7 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", permissive: true},
 			&object{kind: secret, namespace: namespace, name: "clients", permissive: true})
 	}
+	// A world with HTTPRoutes also gets a Gateway, a ReferenceGrant in the second namespace, and one TLSRoute.
 	if slices.Contains(w.kinds, httpRoute) {
 		gw := &object{
 			kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain},
@@ -198,6 +200,7 @@ func (w *world) createRoute() {
 	for range 1 + w.IntN(2) {
 		w.addRule(o)
 	}
+	// Add up to three filters to the object itself. They are rare on an HTTPRoute, which gets most of its filters in its rules.
 	alwaysGetsFilter := o.kind == ingress && !isOpenRoot
 	for range w.IntN(4) {
 		if alwaysGetsFilter || w.oneIn(8) {
@@ -230,7 +233,7 @@ func (w *world) createRoute() {
 func (w *world) applyFocus(o *object) {
 	protected := w.oneIn(3)
 	if w.routesCreated != 1 {
-		protected = !protected
+		protected = !protected // turns the probability of 1/3 into 2/3
 	}
 	newFilters := ifElse(protected, []*filter{w.focus}, nil)
 	if onObject(w.focus) {
@@ -296,6 +299,7 @@ func (w *world) addRule(o *object) {
 	}
 }
 
+// drawBackends returns the Services for one rule of o, each as "namespace/name". The Service "missing" does not exist.
 func (w *world) drawBackends(o *object) []string {
 	switch {
 	case o.canary:
@@ -320,11 +324,12 @@ func onObject(f *filter) bool { return f.inRule == "" && f.setting == "" }
 // onRule reports whether a filter is set in a single rule of an HTTPRoute.
 func onRule(f *filter) bool { return f.inRule != "" }
 
-// withFilter returns present plus one random filter, unless the new filter conflicts with the others. place is onObject or onRule.
+// withFilter returns the filters in present plus one random filter for an object of kind k. If the new filter conflicts with the others, it
+// returns present unchanged. place is onObject or onRule.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
 	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.appliesTo, k) && place(f) })
 	often := where(fitting, func(f *filter) bool { return f.chosenOften })
-	f := pick(w, slices.Concat(fitting, often, often)...) // filters that are marked "often" are three times as likely
+	f := pick(w, slices.Concat(fitting, often, often)...) // filters with chosenOften are three times as likely
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
 		f = w.focus
 	}
@@ -334,8 +339,9 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 	return append(slices.Clone(present), f)
 }
 
-// addMistake makes the object invalid. It chooses either from the mistakes that an API server would accept, which mostly concern one
-// filter, or from those that are only possible in files. With files, both groups are equally likely for routes and Secrets.
+// addMistake makes the object invalid, if any mistake fits its manifest. There are two groups of mistakes: those that an API server would
+// accept, which mostly concern one filter, and those that are only possible in files. With an API server, it chooses from the first group.
+// With files, it chooses from the second group, except that routes and Secrets get a mistake of the first group half of the time.
 func (w *world) addMistake(o *object) {
 	text := w.render(o)
 	acceptedByAPIServer := true
@@ -393,7 +399,7 @@ func (w *world) edit() {
 	}
 }
 
-// dependenciesInUse lists the Gateway, and the Secrets and the ReferenceGrant that a rule depends on.
+// dependenciesInUse lists the Gateway, and every Secret, policy and ReferenceGrant that another object depends on.
 func (w *world) dependenciesInUse() []*object {
 	return where(w.objects, func(o *object) bool {
 		return o.kind == gateway || slices.ContainsFunc(w.objects, func(user *object) bool { return user.dependsOn(o) })
@@ -423,7 +429,9 @@ func (o *object) crossesNamespaces(r rule) bool {
 }
 
 // change replaces an object with a randomly edited version, which has a mistake about half of the time.
-// For a route, a random roll from 0 to 9 selects the edit:
+//
+// A Secret, a ReferenceGrant or a policy switches between its permissive and its strict variant. A Gateway does so in three of ten edits,
+// and otherwise loses or gets a filter. For a route, a random roll from 0 to 9 selects the edit:
 //   - 0 to 2 add a filter. In an HTTPRoute, 0 also removes the first filter of the changed rule.
 //   - 3 removes the object's first filter, or adds a filter if there is none.
 //   - 4 changes the hostnames.
@@ -436,6 +444,7 @@ func (w *world) change(old *object) {
 	o.step = w.step
 	o.mistake = nil
 	roll := w.IntN(10)
+	// A focused world prefers three of the edits, and gets mistakes more often (see below).
 	if w.focus != nil && w.oneIn(2) {
 		const addFilterRoll, removeRuleRoll, addRuleRoll = 1, 5, 9
 		roll = pick(w, addFilterRoll, removeRuleRoll, addRuleRoll)

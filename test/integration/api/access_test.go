@@ -43,6 +43,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	cookie := sessionCookieHeader(t, sendRequest(t, 303, "GET", link, ""))
 
 	t.Run("every operation asks for its role", func(t *testing.T) {
+		// daemon.Operations lists the API's endpoints and its types of events. api.Stream adds the endpoint GET /events.
 		for _, operation := range append(daemon.Operations(), api.Stream()) {
 			if operation.IsEvent() {
 				continue
@@ -143,6 +144,7 @@ func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
 	h.dashboard = h.HTTP // give the dashboard the address of the proxy's HTTP listener
 	h.configure(standalone)
 	h.start(t).expectProxyStatus(t, "localhost", 404)
+	// The command fails, because the configuration uses the dashboard's port "for something else".
 	assertContains(t, h.runCLI(t, 1, "dashboard"), "for something else")
 }
 
@@ -158,8 +160,10 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
 	// If basic authentication occupies the Authorization header, the token can be sent in X-Headgate-Token.
 	sendRequest(t, 200, "GET", public+"/api/v1/status", "", hostHeader, "Authorization: Basic eDp5", "X-Headgate-Token: "+h.token)
+	// Over plain HTTP, even a valid token is refused.
 	sendRequest(t, 403, "GET", "http://"+h.HTTP+"/api/v1/status", "", hostHeader, bearer(h.token))
 
+	// A login link also works through the Ingress. The session's write is audited with the user's name and the client IP.
 	link := decode[dashboard.Link](t, h.runCLI(t, 0, "dashboard", "-o", "json"))
 	login := sendRequest(t, 303, "GET", public+strings.TrimPrefix(link.PublicURL, "https://edge.test"), "", hostHeader)
 	assertContains(t, login.Header.Get("Set-Cookie"), "__Host-", "Secure")
@@ -167,7 +171,8 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	sendRequest(t, 200, "POST", public+"/api/v1/accept", "", hostHeader, sessionCookieHeader(t, login), "Origin: https://edge.test")
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
-	// Other namespaces can neither add a path to the dashboard's hostname nor route to a loopback address.
+	// Other namespaces can neither add a path to the dashboard's hostname nor route to a loopback address. With "?force", the API accepts
+	// objects despite their problems.
 	foreignIngress := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
 	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", foreignIngress).Body, "reserved for the dashboard")
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
@@ -193,6 +198,7 @@ func TestDashboardHostnameIsReserved(t *testing.T) {
 		{metadata: "other", ruleHost: "'*.test'", allowedHost: "other.test"},
 		{metadata: "other", ruleHost: "''", allowedHost: "other.test"},
 	} {
+		// The Ingress serves its own hostname, but must not get a request for the dashboard's hostname, which could carry a login code.
 		h.callAPI(t, 200, "PUT /manifests/other?force", startBackend(t, "web")+ingress(c.metadata, c.ruleHost, "web"))
 		sendRequest(t, 200, "GET", "http://"+h.HTTP+"/login", "", "Host: "+c.allowedHost)
 		sendRequest(t, 404, "GET", "http://"+h.HTTP+"/login?code=abc", "", hostHeader)

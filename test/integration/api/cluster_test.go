@@ -22,6 +22,7 @@ func TestApplyBesideACluster(t *testing.T) {
 	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
 	web := startBackend(t, "web") // returns the manifests of the backend's Service
+	// "PUT /manifests/shop" applies the request's body as the set of manifests named shop, and replaces the previous content of that set.
 	// The API rejects an Ingress whose name or path is already taken by an Ingress in the cluster.
 	assertContains(t, h.callAPI(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body,
 		"the cluster defines it already")
@@ -43,8 +44,8 @@ func TestApplyBesideACluster(t *testing.T) {
 
 	// After a restart without the cluster, the daemon rejects changes because it cannot validate them. It keeps serving its saved state.
 	h.Stop()
-	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
-	h.callAllGetOperations(t)
+	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood }) // the daemon serves its saved state
+	h.callAllGetOperations(t)                                             // no GET operation of the API may respond with 500
 	assertContains(t, h.callAPI(t, 503, "DELETE /manifests/shop", "").Body, "has not read its source")
 	h.expectProxyStatus(t, "outage.test", 200)
 }

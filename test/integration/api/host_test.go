@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds the programs headgate and testcluster, and then runs the tests in their own network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcluster")) }
 
 // host is the gateway under test: a daemon with its nginx proxy.

@@ -13,11 +13,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This test follows a named, versioned manifest through apply, restart, rollback and delete, with both the CLI and the REST API.
-// In the helper calls, the number is the expected HTTP status or exit code.
-// callAPI authenticates with the admin token "ci", and runCLI runs a command as if the user alice had used sudo.
-// startBackend starts a server, and returns the manifest of its Service. ingress takes a name, which further metadata fields may follow,
-// a hostname and a Service.
+// This test follows a named, versioned manifest through apply, restart, rollback and delete, with both the CLI and the REST API. The CLI
+// names a manifest after its file, so shop.yaml becomes "shop".
+//
+// In the helper calls, the number is the expected HTTP status or exit code. callAPI authenticates with the admin token "ci", and runCLI
+// runs a command as if the user alice had used sudo. startBackend starts a server, and returns the manifest of its Service. ingress takes a
+// name, a hostname and a Service. Further metadata fields may follow the name.
 func TestApplyWithoutACluster(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -28,6 +29,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne), "--dry-run"), "+ host one.test",
 		"shop: would be applied (version 1)")
 	h.expectProxyStatus(t, "one.test", 404)
+	// With --if-version 0, the manifest must not exist yet.
 	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne), "--if-version", "0"), "shop: applied (version 1)")
 	h.expectProxyStatus(t, "one.test", 200)
 	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne)), "shop: unchanged (version 1)")
@@ -68,6 +70,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		} {
 			assertContains(t, h.runCLI(t, 1, "apply", "-f", writeShopFile(text)), "nothing is changed", want)
 		}
+		// The manifest "web" cannot be deleted, because the Ingress of "shop" needs its Service.
 		assertContains(t, h.runCLI(t, 1, "delete", "web"), "BackendNotFound")
 		h.callAPI(t, 400, "PUT /manifests/..%2Fx", ingressTwo)
 		h.callAPI(t, 400, "PUT /manifests/shop?dryrun=true", ingressTwo) // a misspelled parameter must not turn into a real change
@@ -76,6 +79,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 	})
 
 	t.Run("one of several writers wins", func(t *testing.T) {
+		// Four commands try to replace version 1 at once. Exactly one may create version 2.
 		var writers sync.WaitGroup
 		var won atomic.Int32
 		path := writeShopFile(ingressTwo)
@@ -90,6 +94,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		if tag := h.callAPI(t, 200, "GET /manifests/shop", "").Header.Get("Etag"); won.Load() != 1 || tag != `"2"` {
 			t.Errorf("%d writers won, and the ETag is %s", won.Load(), tag)
 		}
+		// The ETag is the version. These conditions fail, because the manifest exists and is at version 2.
 		h.callAPI(t, 412, "DELETE /manifests/shop", "", `If-Match: "1"`)
 		h.callAPI(t, 412, "PUT /manifests/shop", ingressOne, "If-None-Match: *")
 		h.expectProxyStatus(t, "one.test", 404)
@@ -109,13 +114,14 @@ func TestApplyWithoutACluster(t *testing.T) {
 		h.expectProxyStatus(t, "closed.test", 401)
 		got := h.runCLI(t, 0, "get", "users")
 		assertContains(t, got, "auth: '[redacted]'", "closed.test")
+		// Applying the redacted output again would destroy the Secret, so even "?force" must not allow it.
 		assertContains(t, h.callAPI(t, 422, "PUT /manifests/users?force", got).Body, "write the real values")
 		allOutput += got + h.callAPI(t, 200, "DELETE /manifests/users?purge", "").Body
 		assertNotContains(t, allOutput+h.Log.String(), "sesame", encoded)
 		h.callAPI(t, 409, "POST /manifests/users/rollback", "") // purge has removed the earlier versions
 	})
 
-	// Manifests and their history survive a restart.
+	// Manifests and their history survive a restart. The following steps create the versions 3 (a rollback), 4 (the deletion) and 5.
 	h.Stop()
 	h.start(t).expectProxyStatus(t, "two.test", 200)
 	assertContains(t, h.runCLI(t, 0, "rollback", "shop"), "shop: rolled back to 1 (version 3)")
@@ -130,12 +136,14 @@ func TestApplyWithoutACluster(t *testing.T) {
 	assertContains(t, h.runCLI(t, 0, "get", "shop", "--history"), "deleted", "for alice", "token ci")
 	h.awaitLog(t, `who="token ci" action=rollbackManifest detail="name=shop to=2 version=5 changed=true"`)
 
+	// With allowApply: false, the daemon refuses changes, but keeps serving the applied manifests.
 	h.configure(standalone + "allowApply: false")
 	h.runCLI(t, 0, "reload")
 	assertContains(t, h.runCLI(t, 1, "delete", "shop"), "allowApply")
 	h.expectProxyStatus(t, "two.test", 200)
 }
 
+// The daemon serves applied manifests together with the manifests in a folder. An applied manifest cannot redefine the folder's objects.
 func TestApplyBesideAFolder(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()

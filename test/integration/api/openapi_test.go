@@ -76,11 +76,12 @@ func (h *host) callAllGetOperations(t *testing.T) {
 // Each subtest name continues the sentence "API responses ...". In the helper calls, the number is the expected HTTP status or exit code.
 //
 // h is a daemon without a cluster. h.callAPI takes a route and a request body, uses the admin token "ci", and validates the response
-// against the OpenAPI document. h.runCLI runs a command as if the user alice had used sudo. startBackend returns the manifest of a
-// Service for a new backend, and ingress takes a name, a host and a Service.
+// against the OpenAPI document. h.runCLI runs a command as if the user alice had used sudo. startBackend returns the manifest of a Service
+// for a new backend, and ingress takes a name, a host and a Service.
 func TestAPIResponses(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
+	// Call the GET operations before and after applying some objects. The Ingress c has a problem, which "?force" makes the API accept.
 	h.callAllGetOperations(t)
 	h.callAPI(t, 200, "PUT /manifests/shop?force", startBackend(t, "web")+startBackend(t, "cart")+
 		ingress("a", "a.test", "web")+ingress("b", "b.test", "cart")+ingress("c", "c.test", "missing"))
@@ -113,6 +114,7 @@ func TestAPIResponses(t *testing.T) {
 	})
 
 	t.Run("are paged and filtered", func(t *testing.T) {
+		// "peers" lists the upstreams, here those of cart and web. "next" is the offset of the next page, and q is a search.
 		assertContains(t, h.callAPI(t, 200, "GET /peers?limit=1", "").Body, "default/cart", `"total":2,"next":1`)
 		assertContains(t, h.callAPI(t, 200, "GET /peers?q=WEB", "").Body, "default/web", `"total":1}`)
 		assertContains(t, h.callAPI(t, 200, "GET /problems?namespace=default", "").Body, "BackendNotFound")
@@ -126,7 +128,7 @@ func TestAPIResponses(t *testing.T) {
 		assertContains(t, h.callAPI(t, 400, "PUT /log-level", `{"level": "loud"}`).Body, "write debug")
 	})
 
-	// POST /diff previews a change without applying it.
+	// POST /diff answers the question "what if these manifests were applied?". It must not change what the proxy serves.
 	t.Run("to what if change nothing", func(t *testing.T) {
 		body := h.callAPI(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
 		assertContains(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
@@ -135,7 +137,7 @@ func TestAPIResponses(t *testing.T) {
 		h.expectProxyStatus(t, "a.test", 200)
 	})
 
-	// Operations that control the daemon are written to the audit log, even at the log level "error".
+	// Operations that control ("steer") the daemon are written to the audit log, even at the log level "error".
 	t.Run("to steering are recorded at any log level", func(t *testing.T) {
 		events := openStream(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
 		h.callAPI(t, 200, "PUT /log-level", `{"level": "error"}`)

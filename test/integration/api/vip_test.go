@@ -40,11 +40,12 @@ func TestMovingAndDrainingVIPsThroughAPI(t *testing.T) {
 		})
 	}
 	callUntilOwnerIs("POST /vips/192.0.2.100/move", `{"host": "`+localHost.Name+`"}`, localHost)
-	callUntilOwnerIs("POST /drain", "", initialOwner)
+	callUntilOwnerIs("POST /drain", "", initialOwner) // draining the local host sends the VIP back
 	assertContains(t, h.callAPI(t, 200, "GET /vips", "").Body, `"draining":true`)
 	h.callAllGetOperations(t) // Their responses must match the API schema while the host is draining.
 	h.callAPI(t, 200, "POST /undrain", "")
 	h.callAPI(t, 409, "POST /vips/web/move", `{"host": "nobody"}`)
+	// The actions must be logged even at the log level "error".
 	h.callAPI(t, 200, "PUT /log-level?process=vip", `{"level": "error"}`)
 	h.runCLI(t, 0, "undrain")
 	for _, line := range []string{`for token ci" action=moveVIP`, `for token ci" action=drain`, `for alice" action=undrain`} {

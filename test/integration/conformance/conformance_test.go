@@ -34,7 +34,7 @@ var (
 func TestMain(m *testing.M) { apiserver.Main(m, "testconformance") }
 
 func TestGatewayAPI(t *testing.T) {
-	l := newLab(t)
+	l := newLab(t) // network namespaces for a Kubernetes node, a client and the edge hosts
 	t.Run("first Gateway", l.testFirstGatewayTutorial)
 	l.api.Apply(t, `
 apiVersion: gateway.networking.k8s.io/v1
@@ -46,6 +46,7 @@ spec: {controllerName: headgate.io/ingress}`)
 		case "all":
 			l.runAll(t)
 		case "quick":
+			// The leading slash makes the pattern apply to subtests, because each conformance test is a subtest.
 			l.runSuite(t, "-test.run", "/^("+quickTests+")$")
 		default:
 			l.runSuite(t, "-test.run", "/^("+*tests+")$")
@@ -53,10 +54,11 @@ spec: {controllerName: headgate.io/ingress}`)
 	})
 }
 
-// runSuite runs the conformance suite on the lab's client machine. It passes no list of features, so the suite reads them from the
-// status of the GatewayClass.
-// Only subtests run in parallel. The top-level tests share namespaces, so they would see each other's ReferenceGrants and wait for
-// each other's broken Gateways.
+// runSuite runs the conformance suite on the lab's client machine. It passes no list of features, so the suite reads them from the status
+// of the GatewayClass.
+//
+// The conformance tests run one after another (-disable-parallel-tests), and only the cases within each test run in parallel. The tests
+// share namespaces, so they would otherwise see each other's ReferenceGrants and wait for each other's broken Gateways.
 func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	ctx := t.Context()
 	if deadline, ok := t.Deadline(); ok { // leave time to show the log and to stop all processes
@@ -75,7 +77,7 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	must(t, err)
 	defer func() { _ = file.Close() }()
 	cmd.Stdout, cmd.Stderr = file, file
-	failure := l.client.Do(cmd.Run)
+	failure := l.client.Do(cmd.Run) // runs the command in the client's network namespace
 
 	log, err := os.ReadFile(file.Name())
 	must(t, err)

@@ -53,6 +53,7 @@ func newLab(t *testing.T) *lab {
 	must(t, os.MkdirAll(resultsDir, 0o755))
 
 	l.joinNode(t)
+	// The test cluster runs no real images. For a pod with one of these images, it starts the given local program.
 	l.api = apiserver.Start(t, apiserver.WithIsolatedPods(nodeIP),
 		apiserver.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
 		apiserver.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
@@ -79,13 +80,14 @@ func newLab(t *testing.T) *lab {
 // joinNode connects the test's own network namespace to the LAN, and makes it forward packets to the pods. It creates the interface in
 // a temporary namespace, and then moves it over.
 func (l *lab) joinNode(t *testing.T) {
-	testNamespace, err := kernel.Get()
+	testNamespace, err := kernel.Get() // a handle for the current network namespace
 	must(t, err)
 	defer func() { _ = testNamespace.Close() }()
 	temporary := netns.New(t)
 	l.lan.Join(t, temporary, "eth0")
 	must(t, temporary.Netlink().LinkSetNsFd(temporary.Link(t, "eth0"), int(testNamespace)))
-	// apiserver.Main has made all pod addresses local. The script removes that route, because the pods get their own namespaces here.
+	// TestMain has made all pod addresses local, through a route on the loopback interface. The script removes that route, because the pods
+	// get their own network namespaces here.
 	const script = `ip route del local 10.244.0.0/16 dev lo
 ip link set eth0 up
 ip address add ` + nodeIP + `/24 dev eth0
@@ -130,10 +132,12 @@ loadBalancer:
 		cmd.Env = product.Environment()
 		return cmd
 	}
+	// `headgate rbac` prints the service account and its roles. Apply them, and give the host a kubeconfig for that account.
 	l.api.Apply(t, runOnHost(t, host, command("rbac", "--gateway-services")))
 	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
 
-	// The cleanup below checks nginx's error log before these processes stop, because stopping may close connections by force.
+	// Cleanups run in reverse order, so the cleanup below checks nginx's error log before these two processes stop. That matters because
+	// stopping may close connections by force.
 	vip := product.RunWith(t, host.Start, command("vip", "run"), t.TempDir())
 	daemon := product.RunWith(t, host.Start, command("run"), t.TempDir())
 	t.Cleanup(func() {

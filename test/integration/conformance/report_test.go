@@ -22,7 +22,8 @@ func (l *lab) runAll(t *testing.T) {
 	}
 	name := "experimental-" + version + "-default-report.yaml"
 	report := filepath.Join(resultsDir, name)
-	// The suite writes no report without a URL and a contact. -suite-flags overrides them.
+	// The suite writes no report without a URL and a contact, so pass placeholders. A user can override them with this test's flag
+	// -suite-flags.
 	l.runSuite(t, "-report-output="+report, "-organization=headgate", "-project=headgate", "-version="+version, "-url=none", "-contact=none")
 
 	publishedReports, err := filepath.Glob(filepath.Join(publishedReportDir, "*-report.yaml"))

@@ -18,8 +18,8 @@ import (
 // noResponse is the status of a request whose connection or TLS handshake failed.
 const noResponse = 0
 
-// newScraper returns a client that trusts the certificate printed by `headgate scrape-config`, and reuses its connection like
-// Prometheus. certificate is an optional client certificate.
+// newScraper returns a client that trusts the certificate printed by `headgate scrape-config`, and reuses its connection like Prometheus.
+// certificate is an optional client certificate, and flags are passed to that command.
 func (h *host) newScraper(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
@@ -54,7 +54,7 @@ func get(t *testing.T, wantStatus int, client http.RoundTripper, url, token stri
 // The second argument of runCLI is the expected exit code: 0 for success, 1 for a failure, and 3 for wrong usage.
 func TestRemoteMetricsAccessControl(t *testing.T) {
 	t.Parallel()
-	const generatedCertName = "headgate.invalid"
+	const generatedCertName = "headgate.invalid" // the name in the server certificate that headgate generates by default
 	h := newHost(t)
 	dashboard := product.FreeAddress(t)
 	configuredToken := strings.Repeat("fleet", 8)
@@ -64,6 +64,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}",
 			dashboard, sha256.Sum256([]byte(configuredToken))))
 	}
+	// Issue(t, issuer, subject, names...) creates a certificate, which is self-signed if issuer is nil.
 	authority := product.Issue(t, nil, "clients")
 	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
 	configure(clientCA)
@@ -84,7 +85,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	get(t, 400, withoutCert, "http://"+h.remoteAddress+"/metrics", token)
 	get(t, 404, withoutCert, "https://"+h.remoteAddress+"/api/v1/status", token)
 	get(t, 403, withoutCert, "http://"+dashboard+"/api/v1/status", token)
-	assertContains(t, h.runCLI(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin")
+	assertContains(t, h.runCLI(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin") // nor can a login link have that role
 	h.runCLI(t, 0, "token", "revoke", "prometheus")
 	get(t, 401, withoutCert, url, token)
 
@@ -123,6 +124,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	h.runCLI(t, 0, "reload")
 	assertContains(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
 	assertContains(t, h.Output("check"), h.remoteAddress+" is for Prometheus")
+	// pinned trusts only the current server certificate, whereas trusting trusts its issuer.
 	pinned := h.newScraper(t, "edge.test", nil)
 	trusting := h.newScraper(t, "edge.test", nil,
 		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
@@ -130,7 +132,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	get(t, noResponse, pinned, url, configuredToken)
 	get(t, 200, trusting, url, configuredToken)
 
-	// A changed allow-list applies both to an open connection and to a new one.
+	// A changed allow-list applies both to an open connection, which gets 403, and to a new connection, which is closed.
 	configure("allow: [192.0.2.0/24]")
 	h.runCLI(t, 0, "reload")
 	get(t, 403, trusting, url, configuredToken)

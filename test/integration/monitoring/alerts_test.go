@@ -28,6 +28,7 @@ type alertCase struct{ alert, series string }
 // alertScenarios each simulate 20 minutes, with one sample per minute. promtool creates a database for each scenario, which is slow,
 // so cases share a scenario where possible.
 var alertScenarios = map[string][]alertCase{
+	// These series come close to an alert's condition, but must not fire it. For example, the alert for the disk fires at 85%.
 	"all is well": {
 		{"", resourceAt("disk", 84)},
 		{"", `headgate_nginx_worker_crashes_total 3; headgate_host_conditions{code="HostDrained"} 1`},
@@ -35,6 +36,7 @@ var alertScenarios = map[string][]alertCase{
 		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
+		// With ECMP, a VIP is meant to be active on several hosts.
 		{
 			"",
 			`headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; ` +
@@ -44,12 +46,14 @@ var alertScenarios = map[string][]alertCase{
 			"",
 			`headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`,
 		},
+		// A certificate's alert fires in the last sixth of its lifetime, and at most 30 days before it expires.
 		{"", certificateWith("@acme/renewed-daily.test", 24, 8)},
 		{"", certificateWith("shop/short-lived", 6*24, 48)},
 		{"", certificateWith("shop/ten-years", 3650*24, 40*24)},
 		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
 		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
 	},
+	// No scraped host has the VIP. The unscraped host a may own it, so VIPNotOnOneHost must not fire.
 	"the owner is not scraped": {{"HostNotScraped", `up{job="headgate",instance="a"} 0; headgate_vip_active{instance="b",vip="web"} 0`}},
 	"all is wrong": {
 		{"UnitDown", `headgate_unit_up{unit="vip"} 0; headgate_unit_up{unit="proxy"} 0`},

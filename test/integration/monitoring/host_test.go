@@ -30,11 +30,11 @@ func newHost(t *testing.T) *host {
 	return &host{Gateway: product.NewGateway(t, ""), remoteAddress: product.FreeAddress(t)}
 }
 
-// configure writes headgate.yaml. The arguments are additional YAML for the section metrics.remote, the section metrics, and the top
-// level.
-func (h *host) configure(remote, metrics, others string) {
+// configure writes headgate.yaml for a host named Edge_1. Each argument is additional YAML: remote for the section metrics.remote, metrics
+// for the section metrics, and topLevel for the top level of the file.
+func (h *host) configure(remote, metrics, topLevel string) {
 	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s",
-		h.Metrics, h.remoteAddress, remote, metrics, others))
+		h.Metrics, h.remoteAddress, remote, metrics, topLevel))
 }
 
 // runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.

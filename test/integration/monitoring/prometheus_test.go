@@ -20,7 +20,7 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// A host is the gateway under test, which is named Edge_1. h.runCLI(t, 0, ...) runs a headgate command, expects the exit code 0, and
+// The type host is the gateway under test, which is named Edge_1. h.runCLI(t, 0, ...) runs a headgate command, expects the exit code 0, and
 // returns its output. h.configure writes headgate.yaml; its arguments are YAML for metrics.remote, for metrics, and for the top level.
 
 // prometheus is a running Prometheus server that scrapes the gateway under test.
@@ -33,6 +33,7 @@ type prometheus struct {
 func startPrometheus(t *testing.T, h *host) *prometheus {
 	t.Helper()
 	p := &prometheus{product.FreeAddress(t), h}
+	// The scrape configuration that headgate prints expects the token and the certificate under these file names.
 	h.writeFile(t, "headgate-metrics.token", h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics"))
 	h.writeFile(t, "headgate-edge-1.crt", h.runCLI(t, 0, "scrape-config", "--format", "certificate"))
 	// A scrape that times out on a busy machine only delays the test.
@@ -114,7 +115,8 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", vipSettings+"gzip: {enabled: true}")
 	h.runCLI(t, 0, "reload")
 	h.Settle(t)
-	// Here the daemon and the VIP process have different runtime folders. Link their sockets, or the host would report itself as stale.
+	// The daemon and the VIP process have different runtime folders here. Link each one's socket folder into the other's runtime folder, or
+	// the host would report itself as stale.
 	vipFolder := filepath.Dir(vip.Socket())
 	product.Must(t, os.Symlink(vipFolder, filepath.Join(h.RuntimeDir, "vip")))
 	adminFolderOfLab := filepath.Join(filepath.Dir(vipFolder), "admin")
@@ -187,6 +189,7 @@ func TestPrometheus(t *testing.T) {
 		)
 	})
 
+	// /metrics has only the daemon's own metrics. /metrics/host also includes those of the VIP process.
 	t.Run("on loopback, only the path of the whole host repeats the VIP process", func(t *testing.T) {
 		// scrape uses the default HTTP client (nil), and sends no token ("").
 		scrape := func(path string) string { return get(t, http.StatusOK, nil, "http://"+h.Metrics+path, "") }

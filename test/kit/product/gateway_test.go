@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// SeriousErrors must report crashes and Lua errors from all of nginx's error logs. It must ignore ordinary errors,
-// the two known harmless [crit] messages, and the access log.
+// SeriousErrors must report crashes and Lua errors from all of nginx's error logs. It must ignore ordinary errors and the access log. It
+// must also ignore two harmless [crit] messages: a failed TLS handshake, and a timer that finds no retry.sock.
 func TestSeriousErrors(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "run", "error.log"), `[error] 7#7: *1 connect() failed (111: Connection refused)
@@ -41,6 +41,7 @@ func TestRunStops(t *testing.T) {
 		t.Errorf("the folder is %v, %v", info.Mode(), err)
 	}
 	stopped := filepath.Join(dir, "stopped")
+	// The subtest ends before the check below, and so makes Run stop the process.
 	t.Run("inner", func(t *testing.T) {
 		const script = `trap 'touch "$0"; exit 0' TERM; echo up; while :; do sleep 0.01; done`
 		log := Run(t, exec.CommandContext(context.WithoutCancel(t.Context()), "/bin/sh", "-c", script, stopped), dir)
@@ -51,7 +52,8 @@ func TestRunStops(t *testing.T) {
 	}
 }
 
-// The top-level key "proxy" must replace its default. The nested key "metrics" must not replace the top-level default of that name.
+// NewGateway adds default settings for tests to headgate.yaml, such as proxy and metrics. The top-level key "proxy" in its argument must
+// replace that default. The nested key "metrics" must not replace the top-level default of that name.
 func TestSettingsReplaceDefaultsOfTheSameName(t *testing.T) {
 	text := Read(t, NewGateway(t, "proxy: {mode: external}\nvip:\n  metrics: nested").Config)
 	if strings.Count(text, "proxy:") != 1 || !strings.Contains(text, "mode: external") || !strings.Contains(text, "\nmetrics: ") {

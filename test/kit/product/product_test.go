@@ -13,10 +13,12 @@ import (
 	"time"
 )
 
-// This test builds a small module whose only test calls DependOnSources, and runs `go test` on it repeatedly.
-// The result must come from Go's test cache while no source changes, and must not after a source was edited or added.
+// This test builds a small module whose only test calls DependOnSources, and runs `go test` on it repeatedly. While no source changes, the
+// result must come from Go's test cache. After a source was edited or added, the test must run again.
 func TestDependOnSources(t *testing.T) {
 	dir := t.TempDir()
+	// The module imitates headgate's layout, and has a copy of cache.go, which defines DependOnSources. Its test also names the folder
+	// "extra".
 	files := map[string]string{
 		"go.mod": "module example\n", "go.sum": "", "extra/x": "1",
 		"cmd/a/a.go": "package a\n", "gateway/g.go": "package gateway\n", "sync/s.go": "package sync\n", "lua/l.lua": "-- 1\n",

@@ -138,13 +138,13 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 func (n *controlNode) assertConfigValid(host string) {
 	n.t.Helper()
 	file := filepath.Join(n.dir, host, "headgate.yaml")
-	// runs the binary under test
 	if out, err := exec.CommandContext(n.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil {
 		n.t.Errorf("%v\n%s", err, out)
 	}
 	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
 	isolated := []string{"--user", "--map-current-user", "--net", binary, "check", "--config", file, "-o", "json"}
-	out, err := exec.CommandContext(n.t.Context(), "unshare", isolated...).Output() // runs the binary under test
+	out, err := exec.CommandContext(n.t.Context(), "unshare", isolated...).Output()
+	// The command may exit with an error because of the other areas. Only a failure to start it is fatal.
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		n.t.Fatal(err)
@@ -169,6 +169,7 @@ func (n *controlNode) assertConfigValid(host string) {
 	}
 }
 
+// assertFileModes checks the permissions of the files that the role has written for the host edge1.
 func (n *controlNode) assertFileModes(want map[string]os.FileMode) {
 	n.t.Helper()
 	for name, mode := range want {
@@ -203,7 +204,7 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 		}
 	}
 	applyChange("a key that the daemon can reload", "maxBodySize", "9MiB", "")
-	// runs the binary under test
+	// If the role has reloaded the daemon, another reload finds nothing to change.
 	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil ||
 		string(out) != "nothing changed\n" {
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
@@ -211,7 +212,8 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
 	// The fake systemctl has not really restarted the daemon, so restore the value with which the daemon runs.
 	set("metrics", map[string]any{"listen": ""})
-	// Two of the next steps change only a variable of the role, and pass maxBodySize with its unchanged value.
+	// The steps for BGP and for the gossip key change only a variable of the role. applyChange needs a key, so they pass maxBodySize with its
+	// unchanged value.
 	node.addBGP()
 	applyChange("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
 	applyChange("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
@@ -222,6 +224,7 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The runs were limited to edge1, but edge2 must still be listed as a member of the group.
 	if !strings.Contains(string(validConfig), "- edge2") {
 		t.Errorf("with --limit the other host is no peer any more:\n%s", validConfig)
 	}

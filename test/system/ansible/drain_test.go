@@ -30,7 +30,7 @@ func startTwoHosts(t *testing.T) (*controlNode, *viplab.Lab) {
 	// host. A task that is delegated to other hosts loops over them, and then uses the file of the loop's item.
 	node.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}"
 	node.vars["edge_vips"] = []string{"192.0.2.100"}
-	node.vars["edge_kubeconfig"] = "not read here"
+	node.vars["edge_kubeconfig"] = "not read here" // a dummy value; draining does not use the cluster
 	node.vars["edge_wait_seconds"] = 20
 	return node, lab
 }
@@ -58,6 +58,7 @@ func TestDrainMovesVIPAndCanBeUndone(t *testing.T) {
 	if newOwner := lab.AwaitSettled(t); newOwner == owner {
 		t.Fatalf("%s still owns the address", owner.Name)
 	}
+	// Draining the same host again must change nothing.
 	result = node.runPlaybook("headgate.edge.drain", "--limit", owner.Name)
 	node.requireSuccess(result)
 	if changed, _ := node.taskCounts(result, owner.Name); changed != "0" {
@@ -74,6 +75,7 @@ func TestDrainMovesVIPAndCanBeUndone(t *testing.T) {
 func TestDrainIsRefusedWithoutAnotherReadyHost(t *testing.T) {
 	node, lab := startTwoHosts(t)
 	owner := lab.AwaitSettled(t)
+	// Without --limit, the playbook would drain both hosts.
 	node.assertFailsWith(node.runPlaybook("headgate.edge.drain"), "All hosts of the group would be drained")
 
 	lab.Other(owner).StopVIP(t) // Without its VIP process, the other host cannot take over.

@@ -10,8 +10,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// fakeFirewallCmd is a script that replaces firewall-cmd. For --add-port and --add-rich-rule, it appends the rule to the file
-// firewall-cmd.open. For the matching --query options, it looks the rule up in that file.
+// fakeFirewallCmd is a script that replaces firewall-cmd. For --add-port and --add-rich-rule, it appends its arguments to the file
+// firewall-cmd.open, without the text "--add-". So "--zone=dmz --add-port=80/tcp" is recorded as "--zone=dmz port=80/tcp". For the matching
+// --query options, it looks the rule up in that file.
 const fakeFirewallCmd = `#!/bin/sh
 opening=$(echo "$*" | sed 's/--add-//; s/--query-//')
 case "$*" in *--query-*) exec grep -qxFe "$opening" "$0.open" ;; esac
@@ -49,7 +50,7 @@ func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
 `, options, `rich-rule=rule family="ipv6" source address="2001:db8::1" port`)
 	}
 
-	// A second run needs only port 80, which is already open.
+	// The second run has no HTTPS listener and no group. It needs only port 80, which is already open.
 	node.vars["edge_config"] = map[string]any{"listeners": map[string]any{"https": []string{}}}
 	if changed, failed := node.taskCounts(node.runPlaybook("firewalld.yml"), "edge1"); changed != "0" || failed != "0" {
 		t.Errorf("with an open port, %s tasks have changed something, and %s have failed", changed, failed)
@@ -59,6 +60,7 @@ func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
 	if changed, failed := node.taskCounts(node.runPlaybook("firewalld.yml", "--check"), "edge1"); changed != "1" || failed != "0" {
 		t.Errorf("in a dry run with a new port, %s tasks report a change, and %s have failed", changed, failed)
 	}
+	// Only the first run may have added rules.
 	if got := product.Read(t, program+".open"); got != want.String() {
 		t.Errorf("got the firewall rules\n%s\nwant\n%s", got, want.String())
 	}

@@ -24,6 +24,7 @@ func TestReadmeInventoryWorksWithPlaybookInAnotherFolder(t *testing.T) {
 		writeFile(t, filepath.Join(node.dir, "kubeconfigs", host+".kubeconfig"), "token: that-of-"+host)
 		product.Must(t, os.Mkdir(filepath.Join(node.dir, host), 0o755))
 	}
+	// The role writes each host's files to edge_directory, which is normally /etc/headgate. Give each host its own temporary folder.
 	node.vars["edge_directory"] = filepath.Join(node.dir, "{{ inventory_hostname }}")
 	node.vars["edge_gossip_key"] = gossipKey
 	product.Must(t, os.Mkdir(filepath.Join(node.dir, "elsewhere"), 0o755))
@@ -47,7 +48,7 @@ func TestReadmeInventoryWorksWithPlaybookInAnotherFolder(t *testing.T) {
 // The repository's URL and GPG settings must match the installation guide.
 func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 	node := newControlNode(t, "edge1")
-	node.vars["edge_dnf_repositories"] = node.dir
+	node.vars["edge_dnf_repositories"] = node.dir // the folder into which the role writes the repository file
 	// Reuse the playbook of the other tests, but run the role's tasks "openresty-repository" instead of "configure".
 	writeFile(t, filepath.Join(node.dir, "repository.yml"), strings.Replace(configurePlaybook, "configure", "openresty-repository", 1))
 	// runWithFakeDNF runs the role with a shell script in place of dnf, and returns the repository file that the role wrote.
@@ -71,6 +72,7 @@ func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 			t.Errorf("install.md lacks the role's line %q", line)
 		}
 	}
+	// The URL must follow the host's major version of Enterprise Linux (EL).
 	node.vars["ansible_facts"] = map[string]any{"distribution_major_version": "10"}
 	if got := runWithFakeDNF("exit 1"); !strings.Contains(got, "/rhel/10/") {
 		t.Errorf("a host with EL 10 got the repository:\n%s", got)

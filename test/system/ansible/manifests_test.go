@@ -15,13 +15,15 @@ func playbookForTaskFile(name string) string {
 	return strings.Replace(configurePlaybook, "configure", name, 1)
 }
 
-// The Ansible role applies the Kubernetes manifests in edge_manifests to a running gateway. The first run reports one change.
-// The second run reports none, and fails on an added manifest with invalid YAML. Neither run may print the content of the Secret.
+// The Ansible role applies the Kubernetes manifests in edge_manifests to a running gateway. The first run must report one changed task. The
+// second run must report none, and must fail on an added manifest with invalid YAML. Neither run may print "sesame", the content of the
+// Secret.
 func TestTheRoleAppliesManifests(t *testing.T) {
 	gateway := product.NewGateway(t, "")
 	gateway.Start()
 	node := newControlNode(t, "edge1")
 	node.vars["edge_config_file"] = gateway.Config
+	// The role's tasks "ready" wait until the gateway serves.
 	writeFile(t, filepath.Join(node.dir, "ready.yml"), playbookForTaskFile("ready"))
 	node.requireSuccess(node.runPlaybook("ready.yml"))
 	writeFile(t, filepath.Join(node.dir, "apply.yml"), playbookForTaskFile("manifests"))

@@ -11,8 +11,9 @@ import (
 	"testing"
 )
 
-// consumerOf returns the name of the consumer (client) who owns an API key, or "". A parsed Secret is split into pages, and the first
-// byte of the key's digest selects one. In page.Digests, the digest is followed by the offset of the name in page.Names.
+// consumerOf returns the name of the consumer (client) who owns an API key, or "". A parsed Secret is split into pages, and the first byte
+// of the key's SHA-256 digest selects the page. page.Digests is a Base64-encoded list of records. Each record is a digest, followed by the
+// offset of the consumer's name in page.Names. The name ends at a space.
 func consumerOf(parsed parsedSecret, key string) string {
 	digest := sha256.Sum256([]byte(key))
 	page := parsed.pages[int(digest[0])%len(parsed.pages)]
@@ -54,7 +55,7 @@ func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 		"":                          "",
 		"MIIBlTCCATugAwIBAgIU":      "", // a line of the certificate
 		"sha256:0123":               "", // a truncated digest
-		"one-key-for-two-consumers": "",
+		"one-key-for-two-consumers": "", // both dan and eve have this key
 		"the-key-of-a-wrong-name":   "", // The consumer's name has a space.
 
 		// A digest must not work as a key.
@@ -87,6 +88,7 @@ func TestASecretWithoutKeysAdmitsNobody(t *testing.T) {
 	}
 }
 
+// The proxy receives only the pages that have changed. So replacing one of 100,000 keys must leave almost all pages as they are.
 func TestAChangedKeyChangesFewPages(t *testing.T) {
 	data := map[string][]byte{}
 	for i := range 100_000 {

@@ -44,7 +44,7 @@ const (
 
 // providerCases has a case for each known OpenID provider in package catalog, written from the provider's documentation or source code.
 func providerCases() map[string]providerCase {
-	// This flow gets a refresh token through the scope offline_access. The fallback scopes are tried if the provider rejects the scopes.
+	// offlineFlow gets a refresh token through the scope offline_access. If the provider rejects Scopes, headgate tries FallbackScopes.
 	offlineFlow := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
 	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes}
 	const realm = "/realms/REALM/protocol/openid-connect"
@@ -123,6 +123,7 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 		issuerHost := strings.Split(issuer, "/")[2] // "https://host/path" splits into "https:", "", "host" and "path"
 		return "https://" + issuerHost + url
 	}
+	// A World is a fake of everything that a policy can refer to: here, the client's Secret and the provider's discovery document.
 	w := &blocktest.World{
 		Secrets: map[string]map[string]string{"sso": {"clientID": "edge", "clientSecret": longSecret}},
 		Fetched: &snapshot.Provider{Endpoints: snapshot.ProviderEndpoints{
@@ -159,7 +160,7 @@ func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 			}
 			got := loginOf(resolveRecipe(t, entry.Name, ""))
 			if !reflect.DeepEqual(got.Flow, c.want) {
-				t.Errorf("got  %s\nwant %s", filter.Append(nil, got.Flow), filter.Append(nil, c.want))
+				t.Errorf("got  %s\nwant %s", filter.Append(nil, got.Flow), filter.Append(nil, c.want)) // prints both flows as JSON
 			}
 			if got.TrustEmail {
 				t.Error("unverified email addresses are trusted")
@@ -172,6 +173,7 @@ func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 	}
 }
 
+// The struct tag "enum" lists the values that a policy may give for the field provider. It must name every entry of the catalog.
 func TestProviderEnumMatchesTheCatalog(t *testing.T) {
 	var names []string
 	for _, entry := range catalog.All() {
@@ -184,6 +186,7 @@ func TestProviderEnumMatchesTheCatalog(t *testing.T) {
 	}
 }
 
+// These providers have URL paths that resemble those of a catalog entry. They must not be mistaken for that entry.
 func TestSimilarProvidersAreGeneric(t *testing.T) {
 	for _, d := range []discovery{
 		{token: "/token", keys: "/jwks"},                         // oidc-provider
@@ -233,7 +236,8 @@ func TestAuth0UsesTheStandardLogoutIfItsTenantOffersIt(t *testing.T) {
 	}
 }
 
-// A policy's status says how sessions are rechecked with the provider, and how long a user who was removed there can keep access.
+// SessionCheck returns two texts for a policy's status. The mode says how sessions are rechecked with the provider. The message says how
+// long a user who was removed at the provider can keep access.
 func TestTheStatusNamesTheModeAndTheLongestDelay(t *testing.T) {
 	for _, c := range []struct{ provider, fields, mode, message string }{
 		{"keycloak", "", "RefreshToken", "loses access within 5m. If the provider issues no refresh token"},
@@ -266,7 +270,8 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		{provider: "google", policies: []string{"shop/earlier", "shop/p"}, allowIn: "shop/earlier", warns: true},
 		{provider: "keycloak", policies: []string{"shop/p"}},
 	} {
-		// Describe a route that references the policies. Package claim models the routes that objects request, not the claims of OIDC.
+		// Describe a route that references the policies. Mentions lists their names, and Filters holds the filters that they add. Despite its
+		// name, the package claim describes routes, and is unrelated to the claims of OIDC.
 		attached := &claim.Attached{Mentions: c.policies}
 		if c.allowIn != "" {
 			attached.Filters = []model.Filter{allow.Filter{List: []allow.Entry{{Origin: filter.Origin{Policy: c.allowIn}}}}}

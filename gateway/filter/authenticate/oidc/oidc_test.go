@@ -17,7 +17,8 @@ func oidcBlock(fields string) string {
 	return `[{oidc: {issuer: "https://id.test", secret: sso, ` + fields + `}}]`
 }
 
-// resolveWithSecret resolves such a block with the given contents of the Secret. It returns the settings, or nil and the problems.
+// resolveWithSecret builds the login of oidcBlock(fields), with the given contents of the Secret "sso". It returns the login's settings, or
+// nil and the reported problems.
 func resolveWithSecret(t *testing.T, fields string, secret map[string]string) (*oidc.Conf, string) {
 	t.Helper()
 	// A World is a fake cluster. It provides the objects that a policy refers to, and records the reported problems.

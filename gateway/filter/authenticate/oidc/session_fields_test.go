@@ -28,8 +28,9 @@ func TestBadSessionFieldsAreRefused(t *testing.T) {
 	}
 }
 
-// The spec has an unknown field, a method that is not an object, and a public suffix as a domain. The one valid domain must still be
-// found, in lower case and without its leading dot.
+// CookieDomains must find the valid cookie domains of a policy even if the rest of its spec is invalid. This spec has an unknown field, a
+// method that is not an object, and a public suffix as a domain. The one valid domain must be returned in lower case, and without its
+// leading dot.
 func TestCookieDomainsAreFoundInAnInvalidPolicy(t *testing.T) {
 	const spec = `{"colour": "red", "authenticate": [7, {"oidc": {"cookieDomain": "com"}}, {"oidc": {"cookieDomain": ".Example.com"}}]}`
 	if got := fmt.Sprint(oidc.CookieDomains([]byte(spec))); got != "[example.com]" {

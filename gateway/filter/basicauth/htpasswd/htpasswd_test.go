@@ -7,8 +7,9 @@ import (
 	"unicode"
 )
 
-// Each case is the value of a Secret's key "auth", usually an htpasswd file. With Format.Map, the key itself is the user's name. The
-// hashes are made up, and only have the right lengths. The limits are a bcrypt cost of 14, and 1,000,000 rounds of SHA-2.
+// In each case, file is the value of a Secret's key "auth". Normally that is an htpasswd file. With Format.Map, each key of the Secret is a
+// user's name and its value is the hash, so the only user is "auth". The hashes are made up, and only have the right lengths. Read accepts
+// a bcrypt cost of up to 14, and up to 1,000,000 rounds of SHA-2.
 func TestRead(t *testing.T) {
 	bcrypt := func(cost string) string { return "$2y$" + cost + "$" + strings.Repeat("a", 53) }
 	// For ASCII text, UTF-16LE is a zero byte after each character.

@@ -1,7 +1,8 @@
 local client_certificate = require "headgate.filter.clientcertificate.handler"
 
 -- nginx verifies a client certificate with the CA bundle that nginx.conf has for the handshake's server name. The filter must make sure
--- that this was the bundle that the route requires. An old worker may have another bundle, and the Host header may name another server.
+-- that this is the bundle that the route requires. The two can differ for two reasons: an old worker may have another bundle, and the Host
+-- header may name another server than the handshake.
 describe("a verified client certificate", function()
     local MISDIRECTED = 421
     local NO_CERTIFICATE = 496 -- a status that only nginx uses
