@@ -18,6 +18,7 @@ import (
 // A Server is built from operations. Write(id, route, summary, handler) declares an endpoint that changes state. Event(name, summary)
 // declares a type of server-sent event, and Poll declares an event that carries a polled value. These tests leave the summaries empty.
 
+// End returns the offset just after the page. Callers add 1 to it, which must be safe even for the largest offset.
 func TestPagingEndPlusOneDoesNotOverflow(t *testing.T) {
 	if n := (Paging{Limit: maxLimit, Offset: math.MaxInt}).End() + 1; n < 0 {
 		t.Errorf("End() + 1 is %d", n)
@@ -53,14 +54,14 @@ func TestRequestDecodingAndErrors(t *testing.T) {
 	}
 	echo := Write("echo", "POST /echo", "", func(_ context.Context, in input) (string, error) { return fmt.Sprint(in), nil })
 	s := NewServer([]Operation{echo}, NewEvents(), audit.New(slog.New(slog.DiscardHandler), nil))
-	// want is the start of the status and body.
+	// want is the start of the response, written as "STATUS BODY". The echo operation prints its input as {N Dry {Host}}.
 	for _, c := range []struct{ method, path, body, want string }{
 		{"POST", "/echo?n=3&dry", `{"host": "a"}`, `200 "{3 true {a}}"`},
 		{"POST", "/echo?n=-1", "", `400 {"error":"n: `},
-		{"POST", "/echo?n=9223372036854775808", "", `400 {"error":"n: `},
+		{"POST", "/echo?n=9223372036854775808", "", `400 {"error":"n: `}, // math.MaxInt64 + 1
 		{"POST", "/echo?dry=All", "", `400 {"error":"dry: `},
 		{"POST", "/echo?n=1;dry", "", `400 {"error":"the query`},
-		{"POST", "/echo", `{"name": "a"}`, `400 {"error":"the body`},
+		{"POST", "/echo", `{"name": "a"}`, `400 {"error":"the body`}, // an unknown field
 		{"POST", "/echo", `{} {}`, `400 {"error":"the body`},
 		{"POST", "/echo", strings.Repeat(" ", maxBodyBytes+1), `413 {"error"`},
 		{"GET", "/echo", "", `405 {"error":"this path does not take GET: use POST"`},
@@ -92,6 +93,7 @@ func TestStreamResumesOrResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := NewEvents()
 		s := NewServer([]Operation{Event[int]("a", ""), Event[int]("b", "")}, events, nil)
+		// Publish more events than the history holds, with alternating types. The clients below ask only for the type "a".
 		for i := range eventHistorySize + 10 {
 			if i%2 == 0 {
 				events.Publish("a", i)
@@ -121,8 +123,8 @@ func TestStreamResumesOrResets(t *testing.T) {
 	})
 }
 
-// The maximum number of streams watch a value that changes once. Together they must cause only one poll per second, which makes 11
-// polls in 10.5 s, and none after they have ended. One more stream must be rejected.
+// The test opens the maximum number of streams, and all of them watch one polled value that changes once. Together, they must cause only
+// one poll per second. That makes 11 polls in their 10.5 s, and no poll after they have ended. One more stream must be rejected.
 func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32

@@ -14,8 +14,7 @@ import (
 )
 
 // A Keyring holds three kinds of credentials: API tokens, one-time login links, and sessions. LogIn opens a session with a token, and
-// Redeem opens one with a link. The last argument of CreateToken and CreateLink, "root" in these tests, is the user who asks for it.
-// Configure sets the tokens from the configuration file, keyed by the SHA-256 hashes of their secrets.
+// Redeem opens a session with a link. The last argument of CreateToken and CreateLink, "root" in these tests, is the requesting user.
 
 func openKeyring(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }
 
@@ -35,15 +34,17 @@ func TestCredentialsExpireAndAreBoundToTheirKind(t *testing.T) {
 		usedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
 		unusedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
 		linkSession, _ := keyring.Redeem(usedLink.Secret)
+		// Each secret is valid only as its own kind of credential.
 		assertValidAs(t, keyring, Session, tokenSession, true)
 		assertValidAs(t, keyring, Token, linkSession, false)
 		assertValidAs(t, keyring, Session, unusedLink, false)
-		time.Sleep(linkLifetime) // advances synctest's fake clock by ten minutes, so the token and its session expire too
+		// linkLifetime is ten minutes, on synctest's fake clock. The 60-second token and its session expire in that time too.
+		time.Sleep(linkLifetime)
 		assertValidAs(t, keyring, Token, token, false)
 		assertValidAs(t, keyring, Session, tokenSession, false)
-		assertValidAs(t, keyring, link, unusedLink, false)
-		assertValidAs(t, keyring, Session, linkSession, true)
-		time.Sleep(SessionLifetime) // advances the fake clock again
+		assertValidAs(t, keyring, link, unusedLink, false)    // link is a Kind, like Token and Session
+		assertValidAs(t, keyring, Session, linkSession, true) // a session outlives the link that opened it
+		time.Sleep(SessionLifetime)                           // advances the fake clock again
 		assertValidAs(t, keyring, Session, linkSession, false)
 	})
 }
@@ -53,24 +54,26 @@ func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
 	keyring := openKeyring(filepath.Join(t.TempDir(), "missing")) // sessions must work even if they cannot be saved
 	const neverExpires = 0
 	_, token := generateSecret(Credential{}, neverExpires)
+	// Configure sets the tokens that come from the configuration file. Each token is keyed by the hash of its secret.
 	keyring.Configure(map[string]Credential{hashSecret(token.Secret): {Name: "wall", Role: api.Admin}})
-	code, _ := keyring.CreateLink(Grant{Role: api.Admin}, "root")
-	linkSession, _ := keyring.Redeem(code.Secret)
-	first, _ := keyring.LogIn(token.Secret)
-	var last Issued
+	loginLink, _ := keyring.CreateLink(Grant{Role: api.Admin}, "root")
+	linkSession, _ := keyring.Redeem(loginLink.Secret)
+	oldestSession, _ := keyring.LogIn(token.Secret)
+	var newestSession Issued
 	for range maxSessions {
-		last, _ = keyring.LogIn(token.Secret)
+		newestSession, _ = keyring.LogIn(token.Secret)
 	}
 	assertValidAs(t, keyring, Session, linkSession, true)
-	assertValidAs(t, keyring, Session, first, false)
-	assertValidAs(t, keyring, Session, last, true)
+	assertValidAs(t, keyring, Session, oldestSession, false)
+	assertValidAs(t, keyring, Session, newestSession, true)
 	keyring.Configure(map[string]Credential{hashSecret(token.Secret): {Name: "wall", Role: api.Viewer}})
-	assertValidAs(t, keyring, Session, last, false)
+	assertValidAs(t, keyring, Session, newestSession, false)
 }
 
 func TestWeakTokensInvalidRequestsAndDamagedFileAreRejected(t *testing.T) {
 	dir := t.TempDir()
 	keyring := openKeyring(dir)
+	// A short secret is rejected even if the configuration file lists its SHA-256 hash. Configure sets the tokens from that file.
 	for _, weak := range []string{"", "test"} {
 		keyring.Configure(map[string]Credential{fmt.Sprintf("%x", sha256.Sum256([]byte(weak))): {Role: api.Admin}})
 		assertValidAs(t, keyring, Token, Issued{Secret: weak}, false)

@@ -4,7 +4,8 @@ import "testing"
 
 // The planner must create one IP route per node. Replacing pods or marking nodes as not ready must not change these routes.
 func TestEachNodeKeepsItsRoute(t *testing.T) {
-	// A run plans the routes to the pods of a simulated cluster, and then applies those changes. Churn counts the changed routes.
+	// Each run plans the routes for a simulated cluster of 1000 nodes (Nodes), and then replaces pods and marks nodes as not ready.
+	// results.Churn counts the routes that change as a result.
 	const runs = 1
 	results := Measure(runs)
 	t.Logf("%+v", results)

@@ -43,10 +43,11 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 	}
 }
 
-// proxyFactsOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
-// fetched the identity provider's keys at different times, and resolved its name to different addresses. The policy applies to an
-// Ingress, and to a host name with so many rules that they are split into several objects, called pages.
-// The result is keyed by the name of the fact, for example "host shop.test".
+// proxyFactsOf returns the facts about the proxy of host number 1 or 2, keyed by the name of the fact, such as "host shop.test".
+//
+// The host's routes have a policy that validates JWTs. The two hosts differ only in their local results: they have fetched the identity
+// provider's keys at different times, and have resolved its name to different addresses. The policy applies to an Ingress, and to a
+// hostname with so many rules that the proxy gets them in several objects, called pages.
 func proxyFactsOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string]string {
 	t.Helper()
 	// A World is an in-memory cluster with headgate's GatewayClass "us". Spec and Apply add objects from YAML, and Build translates them.
@@ -66,14 +67,15 @@ func proxyFactsOf(t *testing.T, hostNumber byte, issuer, audiences string) map[s
 	if len(first.IdentityProviders) != 1 || len(first.ExternalNames) != 1 {
 		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.IdentityProviders, first.ExternalNames, first.Problems)
 	}
-	// The first build has requested the provider's keys and address. Add this host's own results to a copy of the snapshot, and build again.
+	// The first build only says which keys and which DNS name it needs. Add this host's results for them to a copy of the snapshot, and build
+	// again.
 	w.Snapshot = new(*w.Snapshot)
 	address := netip.AddrFrom4([4]byte{10, 0, 0, hostNumber})
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
 		ID:        first.IdentityProviders[0].Value.(provider.Provider).Fetch.ID,
 		Keys:      []jwk.Key{{ID: "one", Type: "OKP"}},
-		KeysSince: int64(hostNumber),
+		KeysSince: int64(hostNumber), // a different time on each host
 	}}
 	result := w.Build()
 	loop := reconcile.Status{Result: result, Objects: w.Snapshot, Pushed: luastate.NewEncoder().Encode(result.Model)}
@@ -122,6 +124,8 @@ func TestAHostThatHasBuiltNothingIsComparedOnlyByWhatItKnows(t *testing.T) {
 }
 
 func TestInstalledFilesAreNamed(t *testing.T) {
+	// The nginx file comes from hostWith. The country database counts as installed, because the host's options give no reason why it is
+	// missing.
 	h := hostWith(t, reconcile.Status{Objects: &snapshot.Snapshot{Plugins: []*snapshot.Plugin{{Name: "tenant"}}}})
 	files := maps.Collect(facts(h).Items[drift.Files])
 	names := slices.Sorted(maps.Keys(files))

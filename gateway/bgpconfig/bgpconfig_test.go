@@ -26,10 +26,12 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 	}
 }
 
-// Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
-// Where they overlap, the mode Owner (one host announces) wins over All, communities are merged, and the first MED wins.
-// AnnouncedBy is an advertisement's mode. IPv4PrefixLength and IPv6PrefixLength are the prefix lengths of its aggregates.
-// An address that no advertisement covers has the mode ARP, and is not announced by BGP.
+// An advertisement says how a range of addresses is announced. Its mode, AnnouncedBy, is Owner if one host announces an address, and All if
+// all hosts do. An address that no advertisement covers has the mode ARP, and is not announced by BGP.
+//
+// Here three advertisements overlap. The second is limited to the router "a". The third is limited to the host "edge1", and announces
+// aggregates (a /28 and a /64) instead of single addresses. Where they overlap, Owner wins over All, the communities are merged, and the
+// first MED wins.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
 		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), AnnouncedBy: Owner,
@@ -41,6 +43,7 @@ func TestModesAndRoutes(t *testing.T) {
 		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"),
 			AnnouncedBy: All, IPv4PrefixLength: 28, IPv6PrefixLength: 64, Hosts: []string{"edge1"}},
 	}}
+	// The host serves these four addresses.
 	var served []netip.Addr
 	for text, want := range map[string]Mode{"192.0.2.1": Owner, "192.0.2.9": All, "192.0.2.10": ARP, "2001:db8::1": All} {
 		served = append(served, netip.MustParseAddr(text))
@@ -48,8 +51,8 @@ func TestModesAndRoutes(t *testing.T) {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
-	// want is a comma-separated list of routes, each written as "prefix attributes". For example, "192.0.2.9/32 1:1 med=5" has the
-	// community 1:1 and the MED 5. A route without attributes ends in a space.
+	// Each case asks which routes a host announces to a router (peer). want is a comma-separated list of routes, each written as "prefix
+	// attributes". For example, "192.0.2.9/32 1:1 med=5" has the community 1:1 and the MED 5. A route without attributes ends in a space.
 	for _, c := range []struct{ host, peer, want string }{
 		{"edge2", "a", "192.0.2.1/32 1:1 2:2 med=0,192.0.2.9/32 1:1 med=5"},
 		{"edge1", "b", "192.0.2.0/28 ,192.0.2.1/32 2:2 med=0,2001:db8::/64 "},
@@ -93,7 +96,7 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	lastInRange := netip.MustParseAddr("192.0.2.9")
 	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), AnnouncedBy: ARPOwner, IPv4PrefixLength: 28}}}
 	if plan.SharingMode(arpAndBGP) != ARP || !plan.UsesARPAndBGP(arpAndBGP) {
-		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.SharingMode(arpAndBGP), plan.UsesARPAndBGP(arpAndBGP))
+		t.Errorf("mode %q, uses ARP and BGP: %t; want both ARP and BGP", plan.SharingMode(arpAndBGP), plan.UsesARPAndBGP(arpAndBGP))
 	}
 	if plan.UsesARPAndBGP(lastInRange.Next()) {
 		t.Error("an address outside the range is announced by BGP")
@@ -101,7 +104,7 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	if plan.HasBGPOnlyAddresses() {
 		t.Error("the plan replaces ARP, although it only uses ARPOwner")
 	}
-	// The owner announces the aggregate, and a host route with the community no-export (65535:65281).
+	// The owner announces the aggregate without attributes, and a host route with the community no-export (65535:65281).
 	const want = "map[192.0.2.0/28: 192.0.2.1/32:65535:65281]"
 	if got := fmt.Sprint(plan.Routes("edge1", "tor", []netip.Addr{arpAndBGP})); got != want {
 		t.Errorf("the routes of an aggregate are %s, want %s", got, want)

@@ -8,10 +8,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Connections to an endpoint must be reset only if the cluster has removed it and its node has been dead for some time. Each case
-// applies its steps to a simulated cluster with the nodes n1 to n3, and then compares the addresses to reset. Node n3 is 10.50.0.13,
-// and its pod is 10.244.3.2. A node must be unreachable for 10 s, and an address then stays on the list (Abandoned) for 30 s.
-// w.settle runs the simulation until its plan stops changing.
+// Connections to an endpoint must be reset only if the cluster has removed the endpoint and its node has been unreachable for 10 s. The
+// plan then lists the address in Abandoned for 30 s.
+//
+// Each case applies its steps to a simulated cluster with the nodes n1 to n3, and then checks that list. Most steps affect n3, which has
+// the address 10.50.0.13 and the pod 10.244.3.2. w.settle runs the simulation until its plan stops changing.
 func TestWhichConnectionsAreReset(t *testing.T) {
 	dies := func(w *world) { w.deadNodes = []string{"n3"} }
 	recovers := func(w *world) { w.deadNodes = nil }
@@ -23,7 +24,7 @@ func TestWhichConnectionsAreReset(t *testing.T) {
 	wait15s := func(w *world) { w.wait(15 * time.Second) }
 	behindRouter := func(w *world) {
 		w.Host = hostOnSubnet(60) // 10.60.0.0/24, which is not the nodes' subnet
-		w.routerKnowsPods = true
+		w.routerKnowsPods = true  // the default route leads to the pods
 	}
 	const podAndNodePort = "[10.50.0.13:30000 10.244.3.2:80]"
 	for name, c := range map[string]struct {

@@ -17,22 +17,26 @@ import (
 // These tests simulate two clusters. Blue is the "home" cluster, which defines the routes. Its nodes n1 to n3 are 10.50.0.11 to .13,
 // and node i has the pod 10.244.i.2. Green's nodes are 10.50.0.21 to .23.
 //
-// w.expect(routes, peers) runs the planner until it is stable, and then compares; expectNow only compares. The prefixes "10.244." and
-// "10.50.0." are left out, so "1.0/24>21" is a route to 10.244.1.0/24 via 10.50.0.21. allRoutes and allPods are blue's.
-// w.settle also runs until the planner is stable, and w.step runs one round. w.web is the home cluster's backend, and w.others holds
-// the backends of the other clusters. A backend is a Service port, and its peers are the addresses that get its requests.
-// w.replan only computes a new plan, without installing its routes.
+// They use these parts of the simulation (world_test.go):
+//   - A backend is a Service port, and its peers are the addresses that get its requests. w.web is the home cluster's backend,
+//     and w.others holds the backends of the other clusters.
+//   - w.replan only computes a new plan. w.step installs the planned routes, runs the probes, and plans again. w.settle repeats
+//     that step until the plan is stable.
+//   - w.expectNow(routes, peers) checks the installed IP routes and the peers of w.web. w.expect settles first. The prefixes
+//     "10.244." and "10.50.0." are left out, so "1.0/24>21" is a route to 10.244.1.0/24 via 10.50.0.21.
+//   - allRoutes and allPods are the routes to blue's three nodes and the addresses of blue's three pods.
 
 // greenNodePorts is the abbreviated list of peers if green is reached through the NodePort 31000 of its three nodes.
 const greenNodePorts = "21:31000 22:31000 23:31000"
 
-// withGreen starts with blue alone, and then adds green with the same node names and the pod network 10.<network>.0.0/16. So 244
-// overlaps blue, and 245 does not. share is green's part of the traffic, so Share{} means none. It returns green's backend.
+// withGreen starts with blue alone, and then adds green, which has the same node names. It returns the world and green's backend. Green's
+// pod network is 10.<network>.0.0/16, so it overlaps blue's if network is 244. share is green's part of the traffic, and Share{} means that
+// green gets no traffic.
 func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.Backend) {
 	t.Helper()
 	w := newWorld(t)
 	for _, n := range w.cluster.Nodes {
-		n.UID = n.Name
+		n.UID = n.Name // the simulation tells the nodes of the two clusters apart by their UIDs
 	}
 	w.expect(allRoutes, allPods)
 	objects := &snapshot.Snapshot{}
@@ -54,7 +58,7 @@ func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.
 
 // addCompanion gives green's backend a companion: a NodePort Service that headgate creates for unreachable pods.
 func (w *world) addCompanion() *reach.Backend {
-	green := new(*w.others[0])
+	green := new(*w.others[0]) // a copy, because the planner retains its input
 	green.UsesCompanion = true
 	green.NodePort = 31000
 	green.HasLocalTrafficPolicy = true // externalTrafficPolicy: Local
@@ -75,7 +79,8 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 
 // makeGreenTheHome turns w.web into green's backend, and w.others[0] into blue's.
 func (w *world) makeGreenTheHome() {
-	// Outside the home cluster, node names have the cluster as a prefix, as in "green/n1". The home's qualifier is "".
+	// renamed moves a backend to the cluster with this qualifier. The qualifier is the cluster's name, or "" for the home cluster. It is also
+	// the prefix of the node names, as in "green/n1".
 	renamed := func(b reach.Backend, qualifier string) reach.Backend {
 		b.Cluster = qualifier
 		b.Endpoints = slices.Clone(b.Endpoints)
@@ -101,6 +106,7 @@ func TestClustersWithOwnPodNetworksBothGetRoutes(t *testing.T) {
 	}
 }
 
+// Green has the same pod addresses as blue, and those addresses lead to blue's pods. So green is reachable only through NodePorts.
 func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 	w, green := withGreen(t, 244, snapshot.Share{})
 	for range 8 { // Check after each round, because even a brief use would send green's requests to blue's pods.
@@ -114,14 +120,15 @@ func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 	green = w.addCompanion()
 	w.settle()
 	w.expectPeersOf(green, greenNodePorts)
-	w.expectWay("green/n1", reach.WayNodePort, "overlaps that of cluster blue")
+	w.expectWay("green/n1", reach.WayNodePort, "overlaps that of cluster blue") // how the report says that the node is reached, and why
 
 	w.deadNodes = []string{"green/n1", "green/n2", "green/n3"}
 	w.expect(allRoutes, allPods)
 	w.expectPeersOf(green, greenNodePorts) // even with all its nodes dead, green never falls back to addresses of blue's pods
 }
 
-// An endpoint of green has an address in the pod CIDR of blue's n1. It must get neither requests nor a /32 route, whatever node it names.
+// An endpoint of green has an address in the pod CIDR of blue's n1. The endpoint must get neither requests nor a /32 route, whether it
+// names an existing node, a deleted node or no node.
 func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
 	for _, node := range []string{"green/n1", "green/deleted", ""} {
 		w, green := withGreen(t, 245, snapshot.Share{})
@@ -167,26 +174,27 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w.expect("1.0/24>21 2.0/24>22 3.0/24>23", allPods)
 }
 
-// If most nodes die at once, the planner suspects its own host and keeps using them (it "freezes"). It must not do so if green can
-// take over.
+// If most nodes die at once, the planner suspects its own host and keeps using those nodes (it "freezes"). The planner must not freeze if
+// green can take over, which green can if it has a weight or is a standby.
 func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
-	for share, frozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
+	for share, wantFrozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {
 			w, _ := withGreen(t, 245, share)
 			w.settle()
 			w.deadNodes = []string{"n1", "n2", "n3"}
 			w.settle()
-			if got := w.planner.Frozen(); got != frozen {
-				t.Errorf("frozen is %t, want %t", got, frozen)
+			if got := w.planner.Frozen(); got != wantFrozen {
+				t.Errorf("frozen is %t, want %t", got, wantFrozen)
 			}
-			if got, want := w.choice().AllDown, !frozen; got != want {
+			if got, want := w.choice().AllDown, !wantFrozen; got != want {
 				t.Errorf("all of blue's endpoints are down: %t, want %t", got, want)
 			}
 		})
 	}
 }
 
-// Blue uses an external server whose address lies in the pod CIDR of green's first node. That CIDR must lose its route.
+// Blue uses an external server, either as a Service's endpoint or through a URL. The server's address lies in the pod CIDR of green's first
+// node. That CIDR must lose its route, because the route would send the server's traffic to green's node.
 func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 	const otherRoutes = allRoutes + " 10.245.2.0/24>22 10.245.3.0/24>23"
 	server := netip.MustParseAddrPort("10.245.1.9:80")
@@ -212,6 +220,7 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 				t.Errorf("the report on green's node says %q", why)
 			}
 		})
+		// The same must hold for the route of a deleted node, which the planner would otherwise keep for a while.
 		t.Run(name+" behind a deleted node", func(t *testing.T) {
 			w, _ := withGreen(t, 245, snapshot.Share{})
 			w.settle()

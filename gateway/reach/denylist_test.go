@@ -7,9 +7,10 @@ import (
 	"headgate/gateway/reach"
 )
 
-// An upstream must not lead back to the gateway on any host. Other ports of the gateway hosts (OtherEdgeHosts) stay allowed.
-// The deny list returns the reason why an address must not be a backend. 64:ff9b::/96 is the NAT64 prefix, whose last 32 bits are an
-// IPv4 address: c000:20a is 192.0.2.10, and c000:201 is 192.0.2.1.
+// An upstream must not lead back to the gateway on any host. So the deny list refuses all ports of a VIP, and the gateway's own ports on
+// the other edge hosts. It returns the reason for the refusal, or Allowed.
+//
+// 64:ff9b::/96 is the NAT64 prefix, whose last 32 bits are an IPv4 address: c000:20a is 192.0.2.10, and c000:201 is 192.0.2.1.
 func TestRefuseTheGateway(t *testing.T) {
 	list := reach.NewDenyList(reach.Config{
 		VIPs: addrs("192.0.2.10", "2001:db8::10"), OtherEdgeHosts: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"),
@@ -27,17 +28,19 @@ func TestRefuseTheGateway(t *testing.T) {
 		"[64:ff9b::c000:201]:443":     reach.Gateway,
 		"[2001:db8::1]:80":            reach.Gateway,
 		"192.0.2.1:8080":              reach.Allowed,
-		"192.0.2.2:80":                reach.Allowed,
+		"192.0.2.2:80":                reach.Allowed, // listed in Allow
 		"192.0.2.3:80":                reach.Allowed,
 		"[2001:db8::1]:30080":         reach.Allowed,
-		"[2001:db8:64:ff9b::1:1]:443": reach.Allowed,
+		"[2001:db8:64:ff9b::1:1]:443": reach.Allowed, // only resembles a NAT64 address
 	} {
 		if got := list.WhyEndpointRefused(netip.MustParseAddrPort(address)); got != want {
-			t.Errorf("RefuseAt(%s) = %q, want %q", address, got, want)
+			t.Errorf("WhyEndpointRefused(%s) = %q, want %q", address, got, want)
 		}
 	}
 }
 
+// The deny list returns the reason why an address must not be a backend. Allow overrides the other rules, except those for loopback,
+// multicast and unspecified addresses.
 func TestRefuse(t *testing.T) {
 	list := reach.NewDenyList(reach.Config{
 		Deny: prefixes("10.9.0.0/16", "::ffff:10.8.0.0/112", "2001:db8:bad::/48"),
@@ -46,8 +49,7 @@ func TestRefuse(t *testing.T) {
 		OwnAddresses: addrs("192.0.2.10", "192.0.2.11", "::ffff:192.0.2.12", "2001:db8::10"),
 		APIServers:   addrs("198.51.100.1"),
 	})
-	// 64:ff9b::/96 is the NAT64 prefix, so 64:ff9b::7f00:1 means 127.0.0.1. Allow cannot lift the rules for loopback, multicast and
-	// unspecified addresses.
+	// 64:ff9b::/96 is the NAT64 prefix, whose last 32 bits are an IPv4 address. For example, 64:ff9b::7f00:1 means 127.0.0.1.
 	for address, want := range map[string]reach.Reason{
 		"10.0.0.1":               reach.Allowed,
 		"2001:db8::1":            reach.Allowed,
@@ -72,7 +74,7 @@ func TestRefuse(t *testing.T) {
 		"fe80::1":                reach.LinkLocal,
 		"fe80::1%eth0":           reach.LinkLocal,
 		"fe80::5%eth0":           reach.Allowed,
-		"192.0.2.10":             reach.Allowed,
+		"192.0.2.10":             reach.Allowed, // an own address, but listed in Allow
 		"192.0.2.11":             reach.Own,
 		"::ffff:192.0.2.11":      reach.Own,
 		"192.0.2.12":             reach.Own,
@@ -91,11 +93,11 @@ func TestRefuse(t *testing.T) {
 		"2001:db8::ffff:127.0.0.1": reach.Allowed,
 	} {
 		if got := list.WhyAddressRefused(netip.MustParseAddr(address)); got != want {
-			t.Errorf("Refuse(%s) = %q, want %q", address, got, want)
+			t.Errorf("WhyAddressRefused(%s) = %q, want %q", address, got, want)
 		}
 	}
 	if got := list.WhyAddressRefused(netip.Addr{}); got != reach.Invalid {
-		t.Errorf("Refuse of no address = %q", got)
+		t.Errorf("WhyAddressRefused of no address = %q", got)
 	}
 }
 
@@ -103,11 +105,11 @@ func TestAllowLoopback(t *testing.T) {
 	list := reach.NewDenyList(reach.Config{AllowLoopback: true, OwnAddresses: addrs("127.0.0.1")})
 	for _, address := range addrs("127.0.0.1", "::1", "::ffff:127.0.0.2") {
 		if got := list.WhyAddressRefused(address); got != reach.Allowed {
-			t.Errorf("Refuse(%s) = %q although loopback is allowed", address, got)
+			t.Errorf("WhyAddressRefused(%s) = %q although loopback is allowed", address, got)
 		}
 	}
 	if got := list.WhyAddressRefused(netip.MustParseAddr("0.0.0.0")); got != reach.Unspecified {
-		t.Errorf("Refuse(0.0.0.0) = %q", got)
+		t.Errorf("WhyAddressRefused(0.0.0.0) = %q", got)
 	}
 }
 
@@ -125,12 +127,12 @@ func FuzzRefuse(f *testing.F) {
 		}
 		want := list.WhyAddressRefused(a)
 		if got := list.WhyAddressRefused(netip.AddrFrom16(a.As16())); got != want {
-			t.Errorf("Refuse(::ffff:%s) = %q, want %q", a, got, want)
+			t.Errorf("WhyAddressRefused(::ffff:%s) = %q, want %q", a, got, want)
 		}
 		b := a.As4()
 		nat64 := netip.AddrFrom16([16]byte{0, 0x64, 0xff, 0x9b, 12: b[0], 13: b[1], 14: b[2], 15: b[3]})
 		if got := list.WhyAddressRefused(nat64); got != want {
-			t.Errorf("Refuse(%s) = %q, want %q", nat64, got, want)
+			t.Errorf("WhyAddressRefused(%s) = %q, want %q", nat64, got, want)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.web.Endpoints, w.web.PreferIPv6 = nil, true
+			w.web.Endpoints, w.web.PreferIPv6 = nil, true // start without pods, and prefer IPv6
 			w.addPod("n2", w.cluster.Nodes[1].InternalIPs...)
 			w.expect("", "[fd00:50::12]")
 			change(w)
@@ -32,13 +32,13 @@ func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	}
 }
 
-// A node's address can be in a connected network and still not respond to ARP, because switch ports are isolated or two networks use
-// the same range. Its pods must stay in use as long as they respond through the router.
+// A node's address can be in a connected network and still not respond to ARP, because switch ports are isolated or two networks use the
+// same range. Here that node is n1. Its pods must stay in use as long as they respond through the router.
 func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
 	w := newWorld(t)
 	w.routerKnowsPods, w.noARP = true, w.cluster.Nodes[0].InternalIPs
 	w.expect("", allPods)
-	w.restart()
+	w.restart() // a new planner must come to the same result
 	w.expect("", allPods)
 	w.deadNodes = []string{"n1"}
 	w.expect("", "2.2 3.2")
@@ -49,7 +49,7 @@ func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
 // With flannel's WireGuard backend, the whole pod network is a connected network of each node.
 func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
 	w := newWorld(t)
-	w.cluster.Nodes[2].InternalIPs = w.Host.Addresses // The edge host is the node n3.
+	w.cluster.Nodes[2].InternalIPs = w.Host.Addresses // The edge host itself is the node n3.
 	w.routerKnowsPods = true
 	w.Host.Networks = append(w.Host.Networks, reach.Network{Prefix: cidr("10.244.0.0/16"), Interface: "flannel-wg", Source: ip("10.244.3.0")})
 	w.expect("", allPods)
@@ -66,6 +66,6 @@ func TestOneRouteToAllPodsIsReplacedAtOnce(t *testing.T) {
 	w.Host.Routes = nil
 	w.replan() // Plan only once, so that no probe can finish.
 	if len(w.plan.Desired.Routes) != 3 {
-		t.Errorf("requests are lost while the default route is probed: %v", w.plan.Desired.Routes)
+		t.Errorf("want a route to each of the three nodes, or requests are lost while the default route is probed: %v", w.plan.Desired.Routes)
 	}
 }

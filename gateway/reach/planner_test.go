@@ -37,8 +37,8 @@ import (
 //   - w.expectWay(node, way, text) checks that the planner reports this way for the node, with an explanation that contains the text.
 //   - w.choice returns the peers chosen for w.web.
 //
-// The probe interval is 10 seconds. The drain time, for which an unused route is kept so that requests can finish, is one minute.
-// If no peer is reachable, the planner keeps them all, because probes can be wrong. So some tests expect allPods during an outage.
+// The probe interval is 10 seconds. The drain time, for which an unused route is kept so that requests can finish, is one minute. If no
+// peer is reachable, the planner keeps all peers, because probes can be wrong. So some tests expect allPods during an outage.
 const (
 	twoRoutes    = "1.0/24>11 2.0/24>12"
 	allRoutes    = twoRoutes + " 3.0/24>13"
@@ -51,8 +51,10 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w.routerKnowsPods = true // the host's default route leads to the pods
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "pods answer")
+	// A firewall blocks the pods. The planner tries its own routes, and removes them again because they do not help.
 	w.drops = podTraffic
-	w.expect("", allPods) // the planner has tried its own routes, and has removed them again because they did not help
+	w.expect("", allPods)
+	// The firewall is gone, but the default route does not lead to the pods any more.
 	w.drops = noTraffic
 	w.routerKnowsPods = false
 	w.wait(w.plan.NextPlanAt.Sub(w.Now)) // until the planner tries its routes again
@@ -66,9 +68,9 @@ func TestRoutesMadeByHand(t *testing.T) {
 		{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.99")},
 		{To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")}, // this broad route does not prevent a more specific route for n3
 	}
-	w.expect("3.0/24>13", "1.2 3.2")
+	w.expect("3.0/24>13", "1.2 3.2") // n2's pod is unreachable because of the wrong route
 	w.expectWay("n1", reach.WayExisting, "pods answer")
-	w.expectWay("n2", reach.WayExisting, "remove that to 10.244.2.0/24")
+	w.expectWay("n2", reach.WayExisting, "remove that to 10.244.2.0/24") // the report advises removing that route
 	w.Host.Routes = nil
 	w.expect(allRoutes, allPods)
 }
@@ -88,7 +90,8 @@ func TestANewPodIsUsedOnlyAfterItsRouteAndProbe(t *testing.T) {
 	w.expectNow(routesToFiveNodes, allPods+" 4.2")
 }
 
-// Node n3 is deleted. Its route stays while its pod is listed, then until the proxy has applied the change, and then for the drain time.
+// Node n3 is deleted. Its route must stay while its pod is still listed, then until the proxy has dropped that pod, and then for the drain
+// time.
 func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
@@ -103,7 +106,7 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 		w.wait(time.Hour)
 	}
 	w.LastPlanIsApplied = true
-	w.wait(time.Hour) // the planner runs at the end of this hour, so the drain time starts only then
+	w.wait(time.Hour) // the planner runs at the end of this hour, so the drain time of one minute starts only then
 	w.wait(59 * time.Second)
 	w.expect(allRoutes, "1.2 2.2")
 	w.wait(time.Second)
@@ -144,7 +147,7 @@ func TestStaleRoutes(t *testing.T) {
 	w.expect(allRoutes+" 9.0/24>13", allPods)
 	w.wait(time.Minute)
 	w.expect(allRoutes, allPods)
-	w.Options.MayAddRoutes = false
+	w.Options.MayAddRoutes = false // the setting reach.routes is off, so the planner removes its routes
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "reach.routes is off")
 }
@@ -162,6 +165,7 @@ func TestWithoutTheVIPProcess(t *testing.T) {
 
 // Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. A pod outside all known blocks gets a /32 route.
 // Calico ignores the pod CIDRs in the Node objects, so in its cases n1 and n2 have no block and get no route.
+// In each case, the only pod is 10.244.7.2 on n3, and the plugin assigns the block 10.244.7.0/26 to n3.
 func TestBlocksByCNI(t *testing.T) {
 	block := []netip.Prefix{cidr("10.244.7.0/26")}
 	for name, c := range map[string]struct {
@@ -205,10 +209,11 @@ func TestCalicoMigratesToItsV3CRDs(t *testing.T) {
 func TestABorrowedAddress(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
-	w.addPod("n2", ip("10.244.3.9"), ip("10.244.3.2")) // the second belongs to a pod on n3
+	w.addPod("n2", ip("10.244.3.9"), ip("10.244.3.2")) // the second address also belongs to a pod on n3
 	w.replan()
-	w.expectNow(allRoutes, allPods)
+	w.expectNow(allRoutes, allPods) // the new address is not used before its route exists
 	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
+	// The address moves to a pod on n3, so its /32 route must go.
 	w.removePods("n2")
 	w.addPod("n3", ip("10.244.3.9"))
 	w.expect(allRoutes, "1.2 3.2 3.9")
@@ -222,6 +227,7 @@ func TestAPodInTheHostNetworkProvesNothing(t *testing.T) {
 	w.expect(allRoutes, "12 "+allPods)
 }
 
+// A firewall blocks the traffic to pods. The planner falls back to NodePorts if the Service has one and its mode allows that.
 func TestABlockedPodNetwork(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
@@ -241,11 +247,13 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.web.Mode = model.ReachPod // forbids the fallback to NodePorts
 	w.expect(allRoutes, allPods+" 3.3")
 	w.web.Mode = model.ReachAuto
+	// Only n2's pod is blocked, so only n2 is reached through its NodePort.
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.244.2.2") }
 	w.expect(allRoutes, "1.2 12:30000 3.2 3.3")
 }
 
-// Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks all of them up to .7. The probes must go on until they reach .8 or .9.
+// Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks all of them up to .7. The planner tries three more pods in each probe
+// interval, and must go on until it reaches .8 or .9.
 func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	w := newWorld(t)
 	for i := 3; i <= 9; i++ {
@@ -253,7 +261,7 @@ func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	}
 	w.drops = func(a netip.AddrPort) bool { return cidr("10.244.1.0/29").Contains(a.Addr()) }
 	w.settle()
-	w.expectWay("n1", reach.WayRoute, "pods do not answer") // three more pods are tried in each probe interval
+	w.expectWay("n1", reach.WayRoute, "pods do not answer")
 	w.wait(10 * time.Second)
 	w.expectWay("n1", reach.WayRoute, "pods answer")
 }
@@ -271,9 +279,9 @@ func TestNodePorts(t *testing.T) {
 	w.expect("", "11:30000")
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
 	w.expect("", "12:30000 13:30000")  // other nodes forward to the pod on n1
-	w.web.HasLocalTrafficPolicy = true // externalTrafficPolicy: Local rules that out
+	w.web.HasLocalTrafficPolicy = true // with externalTrafficPolicy: Local, other nodes do not forward
 	w.expect("", "11:30000")
-	w.web.NodePort = 0
+	w.web.NodePort = 0 // without a NodePort, the planner has to use the pod itself
 	w.expect("1.0/24>11", "1.2")
 }
 
@@ -320,7 +328,8 @@ func TestAnotherVXLANPortIsTriedAtOnce(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
-// A rejection shows that the node lives and that the route or the tunnel to it works.
+// A NetworkPolicy rejects the probes with ICMP errors. Such an error shows that the node is alive, and that the route or the tunnel to it
+// works. So the planner must keep that way, and must not suspect its own host.
 func TestAPolicyThatRejects(t *testing.T) {
 	for way, createWorld := range map[reach.Way]func(*testing.T) *world{reach.WayRoute: newWorld, reach.WayVXLAN: behindARouter} {
 		t.Run(string(way), func(t *testing.T) {
@@ -340,7 +349,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 			for range 2 { // from the start, and after the pods have answered
 				w.rejects = allTraffic
 				expectRejected(true, "a NetworkPolicy or a firewall rejects")
-				w.drops = allTraffic // the nodes have reached their limit of ICMP errors
+				w.drops = allTraffic // the nodes have reached their rate limit for ICMP errors, so the probes now time out
 				expectRejected(true, "a NetworkPolicy or a firewall rejects")
 				w.drops, w.rejects = noTraffic, noTraffic
 				expectRejected(false, "pods answer")
@@ -410,6 +419,7 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 	w.web.NodePort = 30000
 	w.addPod("n1", ip("10.244.1.2"), ip("fd00:244:1::2"))
 	w.cluster.Nodes[0].PodCIDRs = append(w.cluster.Nodes[0].PodCIDRs, cidr("fd00:244:1::/64"))
+	// The peer is the address of the preferred family. If that is blocked, it is the other address, and then the NodePort.
 	const routes = allRoutes + " fd00:244:1::/64>fd00:50::11"
 	w.expect(routes, "1.2")
 	w.web.PreferIPv6 = true
@@ -453,7 +463,8 @@ func TestRefusedBlocks(t *testing.T) {
 	}
 }
 
-func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
+// An endpoint or a node with a dangerous address must not get a route.
+func TestDangerousEndpointAndNodeAddressesGetNoRoute(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1")) // the host's name server, and a public address
 	w.expect(allRoutes, allPods)
@@ -481,7 +492,7 @@ func TestRandomHistories(t *testing.T) {
 			for i := range 60 {
 				node := fmt.Sprint("n", 1+r.IntN(3))
 				events := []func(){
-					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) },
+					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) }, // the address may lie outside the node's own pod CIDR
 					func() { w.removePods(node) },
 					func() { // the node dies, and a random number of the dead nodes recover
 						stillDeadCount := r.IntN(len(w.deadNodes) + 1)

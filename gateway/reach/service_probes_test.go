@@ -17,12 +17,14 @@ func TestProbesUseTheSameSourceAsTraffic(t *testing.T) {
 		snat      reach.SNAT
 		vip, want string // want is "" if no probe is possible
 	}{
+		// By default, the VIP is the source only if it is on the interface that leads to the pods.
 		{reach.SNAT{}, onLAN, onLAN},
 		{reach.SNAT{}, public, hostIP},
 		{reach.SNAT{}, routed, hostIP},
 		{reach.SNAT{NeverVIP: true}, onLAN, hostIP},
 		{reach.SNAT{AlwaysVIP: true}, public, public},
-		// With a routed VIP as the source, a router decides which host gets the reply, so this host cannot probe.
+		// If a routed VIP may be the source, a router decides which host gets the reply, so this host cannot probe. The field BGP means that
+		// routed VIPs are announced to routers, which also makes them possible sources.
 		{reach.SNAT{AlwaysVIP: true}, routed, ""},
 		{reach.SNAT{BGP: true}, routed, ""},
 		{reach.SNAT{BGP: true, NeverVIP: true}, routed, hostIP},
@@ -40,11 +42,13 @@ func TestProbesUseTheSameSourceAsTraffic(t *testing.T) {
 // If most nodes seem dead, the planner suspects its own host and "freezes". Behind a router, only probes of pods show whether nodes
 // are alive, so a NetworkPolicy in the only served namespace makes them all look dead. That must not cause a freeze.
 func TestOneNamespaceCannotFreezeTheHost(t *testing.T) {
-	// The simulated cluster has three nodes, each with one pod of the only Service. At first, all routes exist and all pods are in use.
+	// The simulated cluster has three nodes, each with one pod of the only Service. At first, the host has a route to each node's pods, and
+	// uses all pods.
 	w := behindARouter(t)
 	w.expect(allRoutes, allPods)
-	w.drops = allTraffic
-	w.settle() // probes and plans until nothing changes; choice() then has the Service's endpoints
+	w.drops = allTraffic // a firewall drops all probes
+	w.settle()           // probes and plans until nothing changes
+	// w.choice() returns the endpoints that the planner has chosen for the Service.
 	if !w.choice().AllDown || w.planner.Frozen() {
 		t.Errorf("all pods are down: %t, frozen: %t", w.choice().AllDown, w.planner.Frozen())
 	}

@@ -9,13 +9,15 @@ import (
 	"headgate/gateway/reach"
 )
 
-// These tests check that one tenant's objects cannot disturb the routes of other tenants. In the simulated network, node i (n1 to n3)
-// is 10.50.0.1i and has the pod 10.244.i.2. w.expect(routes, peers) compares the added routes and the chosen endpoints, without the
-// prefixes "10.244." and "10.50.0.". For example, "3.9/32>12" is a route to 10.244.3.9 via 10.50.0.12.
+// These tests check that one tenant's objects cannot disturb the routes of other tenants. The planner under test probes pods to find out
+// which kernel routes this host needs.
 //
-// The planner under test probes pods to find out which kernel routes this host needs. The simulation (world) starts with the Service
-// "web", whose three pods are allPods. allRoutes is one route to each node's pod CIDR. w.step() installs the planned routes, runs the
-// probes and plans again. w.settle() and w.expect first step until the plan is stable, whereas w.expectNow checks immediately.
+// In the simulation (a world), the nodes n1 to n3 are 10.50.0.11 to .13. Node i has the pod 10.244.i.2 of the Service "web". w.step
+// installs the planned routes, runs the probes and plans again, and w.settle repeats that until the plan is stable.
+//
+// w.expectNow(routes, peers) checks the added routes and the chosen endpoints of "web", and w.expect settles first. The prefixes "10.244."
+// and "10.50.0." are left out, so "3.9/32>12" is a route to 10.244.3.9 via 10.50.0.12. allPods stands for the three pods, and allRoutes for
+// one route to each node's pod CIDR.
 
 // closedPort is the port of the other tenants' endpoints. addBlockedNamespaces makes the network drop all packets to it.
 const closedPort = 81
@@ -30,8 +32,8 @@ func (w *world) addService(namespace, node string, addresses ...netip.Addr) *rea
 	return b
 }
 
-// addBlockedNamespaces adds 30 Services on n1, spread over count namespaces, that a NetworkPolicy blocks. Their addresses sort before n1's
-// only reachable pod, so they are probed first.
+// addBlockedNamespaces adds 30 Services on n1 that a NetworkPolicy blocks, and spreads them over count namespaces. It also moves n1's only
+// reachable pod to 10.244.1.200. The blocked addresses then sort before that pod, so they are probed first.
 func (w *world) addBlockedNamespaces(count int) {
 	w.removePods("n1")
 	w.addPod("n1", ip("10.244.1.200"))
@@ -48,13 +50,14 @@ func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 			for _, routes := range []string{"", allRoutes} {
 				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, blockedNamespaces, routes), func(t *testing.T) {
 					w := createWorld(t)
-					w.routerKnowsPods = routes == "" // the default route works, so no routes are needed
+					w.routerKnowsPods = routes == "" // where no routes are expected, the default route leads to the pods
 					w.addBlockedNamespaces(blockedNamespaces)
 					w.expect(routes, peers)
 					// After a restart of the planner, the routes must never change. The endpoints may differ only while probes are pending.
 					w.restart()
 					for range 10 {
 						w.step()
+						// Check the routes and peers, except while the routes are right and probes are still pending.
 						if !w.plan.HasPendingWork || w.routes() != routes {
 							w.expectNow(routes, peers)
 						}
@@ -71,7 +74,7 @@ func TestAManualEndpointSliceCannotHijackAPodAddress(t *testing.T) {
 	// Another tenant's hand-written EndpointSlice claims that this address and a second one are on n1. Neither may get a route to n1.
 	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
 	b.Endpoints[0].ManuallyWritten, b.Endpoints[1].ManuallyWritten = true, true
-	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
+	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9") // the only /32 route leads to n2
 }
 
 // A tenant lists a server outside the cluster as an endpoint on n1. That server is reachable by the default route, but the planner must
@@ -89,15 +92,16 @@ func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
-	next := ip("172.16.0.0")
+	nextAddress := ip("172.16.0.0")
+	// Reach the limit: pretend that the kernel still has 65,536 routes to earlier endpoints. The restarted planner takes them over.
 	route := w.plan.Desired.Routes[0]
-	for range 1 << 16 { // reach the limit with routes to earlier endpoints, which are still draining
-		route.To = netip.PrefixFrom(next, 32)
-		next = next.Next()
+	for range 1 << 16 {
+		route.To = netip.PrefixFrom(nextAddress, 32)
+		nextAddress = nextAddress.Next()
 		w.Observed.Routes[route.To] = reach.RouteState{Route: route}
 	}
 	w.restart()
-	w.addService("other", "n1", next)
+	w.addService("other", "n1", nextAddress)
 	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4))
 	w.Host.DefaultRoutes = nil // without a default route, new routes are added without a probe
 	w.replan()

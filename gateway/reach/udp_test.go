@@ -2,11 +2,11 @@ package reach_test
 
 import "testing"
 
-// Probes use TCP, so the port of a UDP Service responds with resets. The planner must accept these as proof of reachability. expect
-// compares the routes that the planner adds and the endpoints that it chooses, in a simulated cluster.
+// Probes use TCP, so the port of a UDP Service responds to them with resets. The planner must accept a reset as proof of reachability.
 //
-// That cluster (a world) has three nodes, and the Service w.web has one pod on each. allRoutes stands for a route to each node's pod
-// network, and "" for no routes. allPods stands for the three pod addresses, and allNodePorts for port 30000 on each node.
+// The simulated cluster (a world) has three nodes, and the Service w.web has one pod on each. expect(routes, endpoints) checks the IP
+// routes that the planner adds, and the endpoints that it chooses. allRoutes stands for a route to each node's pod network, and "" for no
+// routes. allPods stands for the three pod addresses, and allNodePorts for port 30000 on each node.
 func TestServicesWithOnlyUDP(t *testing.T) {
 	newUDPWorld := func(subnet int) *world {
 		w := newWorld(t)

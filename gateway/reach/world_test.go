@@ -54,7 +54,8 @@ func newWorld(t *testing.T) *world {
 		Options: reach.Options{
 			MayAddRoutes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, RouteDrainTime: time.Minute,
 		},
-		Deny: reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50),
+		Deny:              reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), // n1 also runs the API server
+		Host:              hostOnSubnet(50),
 		LastPlanIsApplied: true, // the proxy already uses the endpoints of the last plan
 		Now:               time.Unix(1e9, 0),
 	}
@@ -83,6 +84,7 @@ func hostOnSubnet(subnet int) reach.Host {
 	}
 }
 
+// numberedNode returns the node n<i>. For example, n2 has the address 10.50.0.12 and the pod CIDR 10.244.2.0/24.
 func numberedNode(i int) *snapshot.Node {
 	return &snapshot.Node{
 		Meta: snapshot.Meta{Key: snapshot.Key{Name: fmt.Sprint("n", i)}}, Ready: true,
@@ -136,7 +138,7 @@ func (w *world) nodeAt(a netip.Addr) string {
 
 // step carries out the last plan by installing its routes and running its probes, and then plans again.
 func (w *world) step() {
-	canInstallRoutes := w.Observed.UnavailableReason == ""
+	canInstallRoutes := w.Observed.UnavailableReason == "" // a test sets a reason to simulate a host that cannot change its routes
 	if desired := w.plan.Desired; desired != nil && canInstallRoutes {
 		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 		for _, r := range desired.Routes {
@@ -152,6 +154,7 @@ func (w *world) step() {
 			}
 		}
 	}
+	// Probe the targets of each key. The probe is Up if any of its targets responds.
 	w.Probes = map[reach.ProbeKey]reach.Probe{}
 	for key, targets := range w.plan.ProbeTargets {
 		if len(targets) > reach.MaxProbeTargets {
@@ -185,16 +188,17 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	for _, s := range w.Observed.Routes {
 		routes = append(routes, reach.ForeignRoute{To: s.Route.To, Via: s.Route.Via})
 	}
-	// Start with the result for a packet that matches no specific route.
-	arrives := w.routerKnowsPods || to.Addr() == w.externalServer || w.nodeAt(to.Addr()) == node
+	// First assume that no specific route matches. The packet then arrives if the default route leads to its address, or if that address is
+	// the node's own.
+	reachesNode := w.routerKnowsPods || to.Addr() == w.externalServer || w.nodeAt(to.Addr()) == node
 	longestMatch := 0
 	for _, r := range routes {
 		if r.To.Contains(to.Addr()) && r.To.Bits() > longestMatch {
 			longestMatch = r.To.Bits()
-			arrives = w.nodeAt(r.Via) == node
+			reachesNode = w.nodeAt(r.Via) == node
 		}
 	}
-	return arrives && !w.drops(to) && !slices.Contains(w.deadNodes, node)
+	return reachesNode && !w.drops(to) && !slices.Contains(w.deadNodes, node)
 }
 
 // settle runs enough steps for any change to complete, and fails if the plan is still changing.
@@ -216,6 +220,7 @@ func (w *world) wait(d time.Duration) {
 	w.settle()
 }
 
+// restart simulates a restart of the daemon. The planner loses its state, while the installed routes stay.
 func (w *world) restart() {
 	w.planner = reach.NewPlanner()
 	w.plan = reach.Plan{}
@@ -259,7 +264,7 @@ func (w *world) expect(routes, peers string) {
 	w.expectNow(routes, peers)
 }
 
-// expectWay checks that the report names this way (method of reaching pods) for a node, and that its explanation contains the text why.
+// expectWay checks how the planner's report says that a node's pods are reached (way), and that the explanation contains the text why.
 func (w *world) expectWay(node string, way reach.Way, why string) {
 	w.t.Helper()
 	if got := w.planner.Report().FilterByName(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {

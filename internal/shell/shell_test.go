@@ -23,7 +23,8 @@ func TestQuote(t *testing.T) {
 	}
 }
 
-// A real shell must turn the quoted text back into the original. The "." in the format would reveal a split into several words.
+// A real shell must turn the quoted text back into the original. printf appends a "." to each of its arguments, so if the shell split the
+// text into several words, the output would have extra dots.
 func TestQuoteRoundTripsThroughAShell(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[ -~\n\täöü✓]{0,20}`).Draw(t, "text")

@@ -85,7 +85,8 @@ func formsOf(secret string) []string {
 	return list
 }
 
-// hostWithSecrets returns a configuration whose files contain every kind of secret, and the list of these secrets.
+// hostWithSecrets returns a configuration whose files contain every kind of secret, and the list of these secrets. The files hold gossip
+// keys, TLS keys, and the credentials of two kubeconfigs.
 func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -101,7 +102,7 @@ func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 	gossipKey, rotatedGossipKey := gossip.NewSecret(), gossip.NewSecret()
 	c = config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
-	c.Metrics.Listen, c.VIP.MetricsListen = "", ""
+	c.Metrics.Listen, c.VIP.MetricsListen = "", "" // there are no running processes whose metrics could be collected
 	c.Gossip.KeyFile = write("gossip.key", gossipKey.Reveal()+"\n")
 	c.Gossip.Peers = []string{"192.0.2.11"}
 	c.VIP.Interface = "eth0"
@@ -152,6 +153,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	secrets = append(secrets, unknownKey, jwt, "YWRtaW46aHVudGVyMg==", "cookie-of-somebody", "headgate-join-1.abcdef", "of-nobody")
 
 	var out bytes.Buffer
+	// The Subject describes the host from which the bundle is collected.
 	subject := Subject{
 		Config: c, File: filepath.Join(t.TempDir(), "headgate.yaml"), Version: map[string]string{"version": "v1"}, Now: time.Unix(1e9, 0),
 		// The error leaks the gossip key, which is secrets[3].

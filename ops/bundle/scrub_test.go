@@ -10,6 +10,8 @@ import (
 	"headgate/config"
 )
 
+// The scrubber removes secrets from the files of a support bundle. learnSecrets must tell it the content of each credential file that the
+// BGP and ACME settings name.
 func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
 	writeFile := func(content string) string {
 		path := filepath.Join(t.TempDir(), "credential")
@@ -23,21 +25,25 @@ func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
 	c.ACME.EAB.KeyFile = writeFile("for-account")
 	c.ACME.DNS.RFC2136.KeyFile = writeFile("for-tsig")
 	c.ACME.DNS.CloudflareTokenFile = writeFile("\ufefffor-cloudflare") // Some editors write a byte order mark.
+	// The credentials file for acme.sh sets environment variables. One holds a secret, and the other names a file with a further secret.
 	c.ACME.DNS.AcmeSh.CredentialsFile = writeFile("export TOKEN='for-acme-sh'\nKEY_FILE=" + writeFile("in-key-file"))
-	s := newScrubber()
-	learnSecrets(s, c)
+	textScrubber := newScrubber()
+	learnSecrets(textScrubber, c)
 	for _, secret := range []string{"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file"} {
-		if got := string(s.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
+		if got := string(textScrubber.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
 			t.Errorf("the scrubbed text %q still contains the secret", got)
 		}
 	}
 }
 
+// The scrubber replaces a secret with a placeholder that contains a hash, such as "[secret 0a1b2c3d4e5f]". It also hides passwords, query
+// strings and cookies that it has not learned. If such a value is already one placeholder, the scrubber must leave it unchanged. If the
+// value has any further text, the scrubber must replace the whole value.
 func TestPlaceholdersStayWholeAndRevealNothing(t *testing.T) {
 	s := newScrubber()
 	s.learn("hunter2")
-	anyHash := regexp.MustCompile(`\[secret [0-9a-f]{12}\]`)
-	// KNOWN stands for the placeholder of "hunter2", and OTHER for any other placeholder.
+	anyPlaceholder := regexp.MustCompile(`\[secret [0-9a-f]{12}\]`)
+	// In the expected texts, KNOWN stands for the placeholder of "hunter2", and OTHER for a placeholder with any other hash.
 	for input, want := range map[string]string{
 		"password=hunter2 end":             "password=KNOWN end",
 		"password=hunter2-suffix end":      "password=OTHER end",
@@ -50,7 +56,7 @@ func TestPlaceholdersStayWholeAndRevealNothing(t *testing.T) {
 		"Cookie: hunter2; session=private": "Cookie: OTHER",
 	} {
 		got := strings.ReplaceAll(string(s.scrubLog([]byte(input))), s.hash("hunter2"), "KNOWN")
-		if got = anyHash.ReplaceAllString(got, "OTHER"); got != want {
+		if got = anyPlaceholder.ReplaceAllString(got, "OTHER"); got != want {
 			t.Errorf("%q became %q, want %q", input, got, want)
 		}
 	}

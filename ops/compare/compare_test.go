@@ -36,7 +36,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// selfSigned always makes the same certificate for a name.
+// selfSigned returns a self-signed certificate for a name. Its key is fixed, so the same name always gives the same certificate.
 func selfSigned(t *testing.T, name string) tls.Certificate {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{
@@ -54,7 +54,7 @@ func selfSigned(t *testing.T, name string) tls.Certificate {
 // the default.
 func startGateway(t *testing.T, handler http.HandlerFunc, names ...string) Address {
 	httpServer, httpsServer := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
-	// Discard the handshake errors that the port probe causes.
+	// Before it compares, Run checks that each port is open. Discard the TLS handshake errors that this check causes.
 	httpsServer.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	httpsServer.TLS = &tls.Config{}
 	for _, name := range names {
@@ -93,6 +93,7 @@ func roundRobin(handlers ...http.HandlerFunc) http.HandlerFunc {
 // hangUp makes the server close the connection without a response.
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
+// testOptions returns the options for comparing the old gateway (before) with the new gateway (after).
 func testOptions(before, after Address) Options {
 	return Options{Old: before, New: after, Rate: 10000, Timeout: time.Minute}
 }
@@ -186,7 +187,8 @@ func TestReportedDifferences(t *testing.T) {
 	}
 }
 
-// The cases list each gateway's certificates. Different placeholder certificates are no difference, but losing the one for shop.test is.
+// The cases list the names of each gateway's certificates. The first is the default certificate. Two different default certificates do not
+// count as a difference, but losing the certificate for shop.test does.
 func TestCertificatesAreChosenByName(t *testing.T) {
 	ok := reply(200, "ok")
 	for _, c := range []struct{ before, after, want string }{
@@ -221,7 +223,7 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 		return func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			got[side+" "+r.Host+r.RequestURI+r.Header.Get("Cookie")]++
+			got[side+" "+r.Host+r.RequestURI+r.Header.Get("Cookie")]++ // a stored cookie would change the key
 			reply(302, "", "Location: http://"+elsewhere, "Set-Cookie: a=b")(w, r)
 		}
 	}
@@ -244,7 +246,7 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 // Every secret value contains the word SECRET, and the gateways echo them in many places. The word must not appear in the report.
 func TestNoSecretIsReported(t *testing.T) {
 	// leak returns a handler that puts the request's secrets, and secrets of its own, into all parts of a redirect URL, into headers and into
-	// cookies. The values include the gateway's name, side, so that they differ between the gateways and the report has to mention them.
+	// cookies. side is the gateway's name. The values include it, so that they differ between the gateways and the report has to mention them.
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			serverSecret := "SECRET" + side + "own"
@@ -313,7 +315,7 @@ func TestDifferentAndClosedPorts(t *testing.T) {
 	before, after := startRedirectingGateway(), startRedirectingGateway()
 	closed := closedPort(t)
 	httpClosed := Address{Host: after.Host, HTTP: closed, HTTPS: after.HTTPS}
-	onlyHTTPS := Address{Host: after.Host, HTTPS: after.HTTPS}
+	onlyHTTPS := Address{Host: after.Host, HTTPS: after.HTTPS} // has no HTTP port at all
 	allClosed := Address{Host: after.Host, HTTP: closed, HTTPS: closed}
 
 	report := runComparison(t, testOptions(before, after), get("", "/"))
@@ -354,7 +356,7 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 		fakeNetwork, transport := &failingTransport{}, &http.Transport{}
 		transport.RegisterProtocol(schemeHTTP, fakeNetwork)
 		g := &gateway{timeout: time.Second, transports: map[string]*http.Transport{schemeHTTP: transport}}
-		done := 0
+		done := 0 // the number of finished requests, from the last call of Progress
 		r := runner{Options: Options{Rate: 20, Progress: func(n, _ int) { done = n }}, oldGateway: g, newGateway: g}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second+time.Millisecond)
 		defer cancel()
@@ -373,6 +375,7 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 }
 
 func TestReportMatchesGoldenFile(t *testing.T) {
+	// The old gateway responds alike on all paths. The new gateway differs on /cart and /v1, and lacks the certificate of blog.test.
 	before := reply(200, "RANDOM", "X-Team: a", "Vary: Origin")
 	after := func(w http.ResponseWriter, r *http.Request) {
 		switch {

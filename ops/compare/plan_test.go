@@ -81,10 +81,12 @@ func describePlan(p *Plan) (lines []string) {
 	return append(lines, p.Notes()...)
 }
 
-// TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods.
-// The class "-" selects Ingresses without a class. "headgate-compare" is the placeholder that fills wildcards.
-// A plan requests each path of each host, one path below each prefix, and the root of each host. A rule without a host gets the host
-// headgate-compare.invalid, and www.shop.test comes from the annotation from-to-www-redirect.
+// TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods. The
+// class "-" selects Ingresses without a class.
+//
+// A plan requests each path of each host, one path below each prefix, and the root of each host. For a regular expression, it requests
+// sample paths such as /v1/x. The word "headgate-compare" fills wildcards, and a rule without a host gets the host
+// headgate-compare.invalid. www.shop.test comes from the annotation from-to-www-redirect, and spare.test from spec.tls.
 func TestFromObjects(t *testing.T) {
 	const (
 		postSkippedNote      = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
@@ -153,6 +155,7 @@ func TestFromLog(t *testing.T) {
 		"an unknown upstream": {Plan{}, logLine("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknownHostNote}},
 		"headgate": {Plan{}, logLine("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"HEAD headgate-compare.api.test/v1/users Ingress shop/api"}},
+		// The second line is for plain HTTP, which describePlan does not list.
 		"headgate's JSON": {Plan{}, `{"scheme":"https","method":"GET","host":"shop.test","path":"/cart","status":200}` + "\n" +
 			`{"scheme":"http","method":"GET","host":"shop.test","path":"/plain"}`, []string{"GET shop.test/cart Ingress shop/web"}},
 		"ingress-nginx's JSON": {
@@ -162,9 +165,11 @@ func TestFromLog(t *testing.T) {
 		"combined with its host": {
 			shopOnly, "shop.test:443 " + logLine("GET /a", "") + "b.test " + logLine("GET /b", ""), []string{"GET shop.test/a"},
 		},
-		"a path of one host":      {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		"a path of one host": {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		// Both shop.test and www.shop.test have the path /cart, so the host is ambiguous.
 		"a path of several hosts": {Plan{}, logLine("GET /cart?token=1", ""), []string{unknownHostNote}},
 		"the absolute form":       {Plan{}, logLine("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
+		// Lines that differ only in their query values give one request.
 		"only other query values": {
 			shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""),
 			[]string{"GET shop.test/?a=1", "GET shop.test/?b=1"},
@@ -202,7 +207,7 @@ func TestFromLog(t *testing.T) {
 func TestSamples(t *testing.T) {
 	for pattern, want := range map[string][]string{
 		`/(shop|blog)/[0-9]{2,}$`: {"/shop/11", "/blog/11"},
-		`/(?!admin(/|$))(.+)`:     {"/x"},
+		`/(?!admin(/|$))(.+)`:     {"/x"}, // the lookahead is ignored, and "x" stands for any character
 		`(?i)/Files/?`:            {"/files", "/files/"},
 		`/[^/]+\.(css|js)`:        {"/x.css", "/x.js"},
 		`/(a)\1`:                  nil,   // backreferences are not supported

@@ -27,8 +27,9 @@ func TestStartWithTimeSlice(t *testing.T) {
 	}
 	child := exec.CommandContext(t.Context(), "sleep", "60")
 	startErr := errors.New("error from the start callback")
+	// The callback starts the child, and returns an error anyway. So one call tests both the inheritance and the returned error.
 	start := func() error { return errors.Join(startErr, child.Start()) }
-	err = startWithTimeSlice(slice, start, func(err error) { t.Error(err) })
+	err = startWithTimeSlice(slice, start, func(err error) { t.Error(err) }) // the last function runs if the kernel rejects the slice
 	if !errors.Is(err, startErr) || child.Process == nil {
 		t.Fatalf("error %v, want the error from the start callback", err)
 	}
@@ -48,7 +49,8 @@ func TestStartWithTimeSlice(t *testing.T) {
 	}
 }
 
-// A new session starts with an autogroup niceness of 0, regardless of its process's niceness. It must get the caller's niceness.
+// The kernel schedules each session as an autogroup. A new session has the niceness 0, regardless of the niceness of its process.
+// setSessionNiceness must give the session the niceness of the calling thread.
 func TestSetSessionNiceness(t *testing.T) {
 	child := exec.CommandContext(t.Context(), "sleep", "60")
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

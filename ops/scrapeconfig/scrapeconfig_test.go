@@ -83,16 +83,16 @@ spec:
         name: headgate-edge1
     serverName: headgate.example.com
 `
-	// By default, Prometheus authenticates with a token. It connects to an IP address, so it needs a serverName that matches the wildcard
-	// certificate.
+	// By default, Prometheus authenticates with a token, from the Secret "scraper". It connects to an IP address, so the manifest needs a
+	// serverName that matches the wildcard certificate. For *.example.com, New chooses headgate.example.com.
 	endpoint := newTarget(t, "[2001:db8::11]:9789", "*.example.com")
 	got := renderOperatorManifests(t, endpoint, Options{Labels: map[string]string{"release": "stack"}})
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
 
-	// Now Prometheus connects by name and authenticates with a client certificate, and the host also exports the metrics of
-	// ingress-nginx, which need relabeling. The CA file contains a key, which must not appear in the output.
+	// In the second configuration, Prometheus connects by name and authenticates with a client certificate. The host also exports the metrics
+	// of ingress-nginx, which need relabeling. The CA file contains a key, which must not appear in the output.
 	endpoint.ClientCertificates, endpoint.IngressNginx = true, true
 	caFileWithKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Chain[0]}),
 		pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)

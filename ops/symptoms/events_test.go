@@ -15,7 +15,7 @@ import (
 
 // These tests check which request failures are reported to the owner of a route as Kubernetes Events, and what the Events say.
 
-// fixedFailures is a fake Observations that returns a fixed list of failures.
+// fixedFailures is a fake of the interface Observations, through which Events reads the proxy's failures. It returns a fixed list.
 type fixedFailures []failure.Summary
 
 func (f fixedFailures) Failures() []failure.Summary           { return f }
@@ -33,8 +33,9 @@ func shopFailures(reason failure.Reason, service string, failedRequests, totalRe
 	return list
 }
 
-// An Event needs at least three recent failures, which must be more than a small share of the requests. Routine failures, such as 401
-// and 404, cause none. An application's 400s count only from 90% of the requests, and the Event then suggests checking the protocol.
+// An Event needs at least three recent failures, which must be more than a small share of the requests. Routine failures, such as 401 and
+// 404, cause no Event. An application's 400s cause one only if they make up at least 90% of the requests. That Event suggests checking the
+// backend protocol.
 func TestWhichFailuresBecomeEvents(t *testing.T) {
 	web := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "1"}}
 	objects := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}
@@ -45,7 +46,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 	}{
 		"an outage":    {shopFailures("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
 		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests"},
-		// The explanation ends with "in time". The period right after it shows that "(Service …)" was left out.
+		// The Event must not name this Service. In the message, "(Service …)" would follow the words "in time", so expect a period there.
 		"another namespace": {shopFailures("endpoint-timeout", "private/web", 9, 10), "in time. "},
 		"a single failure":  {shopFailures("endpoint-timeout", "web", 1, 1), ""},
 		"a small share":     {shopFailures("endpoint-timeout", "web", 9, 1000), ""},
@@ -97,9 +98,9 @@ func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 		Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP", TargetName: "app"}},
 	}
 	for name, c := range map[string]struct {
-		backend string
-		ports   []snapshot.EndpointPort
-		pods    []snapshot.Endpoint
+		backend string                  // the Service that the route names
+		ports   []snapshot.EndpointPort // the ports of the EndpointSlice
+		pods    []snapshot.Endpoint     // the endpoints of the EndpointSlice
 		want    string
 	}{
 		"a wrong selector":   {"web", nil, nil, "the selector of Service shop/web matches no running pod"},
@@ -128,7 +129,8 @@ type unroutedShop struct{ fixedFailures }
 
 func (unroutedShop) WasUnrouted(host string) bool { return host == "shop.test" }
 
-// Only the Gateway "edge" exists, and clients have requested only the host shop.test.
+// A route gets an Event only if clients have requested its host, and all its parents are missing Gateways in its own namespace. In each
+// case, only the Gateway "edge" exists, and clients have requested only the host shop.test.
 func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 	type parents = []gatewayv1.ParentReference
 	for name, c := range map[string]struct {

@@ -10,9 +10,9 @@ import (
 	"headgate/internal/health"
 )
 
-// Each case feeds a series of route counts to the detector, and checks whether a loss is reported after the last count. A loss means
-// that more than half of the routes vanish within 5 minutes: at least 10 routes, or at least 2 if none remain. The report expires
-// after 30 minutes, unless no route is left.
+// Each case feeds a series of route counts to the detector, and checks whether a loss is reported after the last count. A loss means that
+// more than half of the routes vanish within 5 minutes. At least 10 routes must vanish, or at least 2 if no route remains. The report
+// expires after 30 minutes, unless no route is left.
 func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -28,6 +28,7 @@ func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 		{"a small site vanishes", time.Second, []int{3, 0}, true},
 		{"a new host", time.Second, []int{0, 0}, false},
 		{"the routes return", time.Second, []int{100, 0, 90}, false},
+		// In the next three cases, 100 routes drop to 10 or to 0, and stay there for 20 or 40 minutes.
 		{"the report outlasts the 5-minute window", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 20)...), true},
 		{"a partial loss expires", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 40)...), false},
 		{"a total loss stays", time.Minute, append([]int{100}, make([]int, 40)...), true},
@@ -46,6 +47,7 @@ func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 }
 
 func TestNodesThatAreNotReadyExplainMissingEndpoints(t *testing.T) {
+	// The host serves three routes that have no endpoints, and neither of the two nodes is Ready.
 	served := InventoryOf(new(model.Model), []*snapshot.Node{{Ready: false}, {Ready: false}})
 	served.Routes = 3
 	served.Upstreams = 3

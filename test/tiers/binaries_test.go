@@ -18,6 +18,7 @@ func TestOnlyTheBinariesOfAKilledRunAreRemoved(t *testing.T) {
 		return b.folder
 	}
 	killed, running := startRun(), startRun()
+	// A folder counts as left behind once it is 24 hours old.
 	twoDaysAgo := time.Now().AddDate(0, 0, -2)
 	if err := os.Chtimes(killed, twoDaysAgo, twoDaysAgo); err != nil {
 		t.Fatal(err)

@@ -24,8 +24,9 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 			}
 		}
 	}
-	// A job covers its package if it has no -run filter, and if the tests that it skips are integration tests or run in another job.
-	// A job that skips nothing passes the second condition by itself, because both its run and its skip are "".
+	// A job covers its package if it has no -run filter, and if no skipped test is lost. That holds if the job skips only integration tests,
+	// or if a job of the same package runs exactly the skipped tests. A job that skips nothing counts as that other job itself, because both
+	// its run and its skip are "".
 	runsOrdinaryTests := func(j job) bool {
 		anotherRunsTheRest := slices.ContainsFunc(jobsOf[j.pkg], func(other job) bool { return other.run == j.skip })
 		return j.run == "" && (j.skip == integrationTests || anotherRunsTheRest)
@@ -35,6 +36,7 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 			t.Errorf("no tier runs the tests of %s: move it to test/e2e, test/integration or test/system", pkg)
 		}
 	}
+	// This package has both ordinary tests and integration tests.
 	if !slices.ContainsFunc(jobsOf["test/e2e/protection"], func(j job) bool { return j.run == integrationTests }) {
 		t.Error("no tier runs the tests of test/e2e/protection whose names end in _Integration")
 	}
@@ -60,8 +62,8 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 	}
 }
 
-// Packages with the same base name, such as config and vip/config, would produce test binaries of the same name.
-// They must be compiled in separate batches, and so must packages with the race detector.
+// Packages with the same base name, such as config and vip/config, would produce test binaries of the same name. So they must be compiled
+// in separate batches. Packages with the race detector need their own batch too, and a make job needs none.
 func TestPackagesWithTheSameNameAreCompiledSeparately(t *testing.T) {
 	jobs := slices.Concat(testJobs("config vip/config vip/arp"), raceJobs("vip/addr"), makeJobs("build"))
 	var got [][]string

@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// samplePreamble begins each generated test file. Its firstRun returns true only once, so that a test can pass at its rerun.
+// samplePreamble begins each generated test file. Its function firstRun returns true only once, so that a test can fail at first and pass
+// at its rerun.
 const samplePreamble = `package sample
 import ("os"; "testing")
 func firstRun() bool { return os.Mkdir("ran", 0o700) == nil }
@@ -19,10 +20,12 @@ var _ testing.T
 
 // Each case makes the test runner build and run a generated package. The wanted text must be in the last 60 lines of the report,
 // because CI may show no more than that.
-// A stage is a group of test jobs. If a test fails only because its setup has timed out, the runner repeats it once, and reports it as
-// FLAKY if it then passes. A skipped test counts as failed, unless it gives an accepted reason.
+//
+// A stage is a group of test jobs. If a test fails only because its setup has timed out, the runner repeats the test once, and reports it
+// as FLAKY if it then passes. A skipped test counts as failed, unless it gives an accepted reason, such as naming the make target that runs
+// it.
 func TestReportOfAStage(t *testing.T) {
-	const timeout = `t.Fatal("` + needs.SetupTimeout + `no host")`
+	const timeout = `t.Fatal("` + needs.SetupTimeout + `no host")` // source code that fails with the marker of a setup timeout
 	for name, c := range map[string]struct {
 		source string
 		want   []string
@@ -33,6 +36,7 @@ func TestReportOfAStage(t *testing.T) {
 				t.Error("got 200, want 401")
 				for range 100 { t.Log("noise") }
 			}) }`,
+			// The assertion is on line 7 of the file, because samplePreamble has four lines.
 			want: []string{
 				"FAILED: sample TestA/b\n    a_test.go:7: got 200, want 401\n  log:   build/logs/sample.log\n",
 				"rerun: make test-package PACKAGE=sample TESTS=TestA\n", "0 passed, 1 failed",
@@ -52,6 +56,7 @@ func TestReportOfAStage(t *testing.T) {
 			want:   []string{"FLAKY: sample TestA", "1 passed, 0 failed"},
 		},
 		"two setup timeouts": {`func TestA(t *testing.T) { ` + timeout + ` }`, []string{"no host", "1 failed"}},
+		// The test also has a real failure, so it must not be repeated.
 		"a lost request beside a setup timeout": {
 			source: `func TestA(t *testing.T) { if firstRun() { t.Run("b", func(t *testing.T) { ` + timeout + ` }); t.Error("lost") } }`,
 			want:   []string{"lost", "2 failed"},
@@ -69,6 +74,7 @@ func TestReportOfAStage(t *testing.T) {
 	}
 }
 
+// Three versions of one test are run with the same cache. The runner must never run the binary of an earlier version.
 func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 	cache := t.TempDir()
 	for _, step := range []struct{ body, want string }{

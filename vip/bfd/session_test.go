@@ -9,27 +9,30 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// start is the fake time at which the tests exchange their packets.
 var start = time.Unix(1000, 0)
 
-// establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up. In these tests, the
-// methods receive and expire return true if they detect a failure of the path. controlPacket returns the packet for a session's current
-// state. A discriminator is the ID with which each side identifies the session (RFC 5880).
+// establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up.
+//
+// A session's methods receive and failIfSilentUntil return true if they detect a failure of the path. controlPacket returns the packet for
+// the session's current state, and periodicPacket also records that packet as sent. A discriminator is the ID with which each side
+// identifies the session (RFC 5880).
 func establishedPair(t *testing.T) (local, router *session) {
 	t.Helper()
 	local = newSession(bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
 	router = newSession(bgpconfig.BFD{Transmit: 20 * time.Millisecond, Receive: 100 * time.Millisecond, Multiplier: 5})
 	if local.transmitInterval() != time.Second {
-		t.Errorf("a session that is down sends every %s", local.transmitInterval())
+		t.Errorf("a session that is down sends every %s, want one packet per second", local.transmitInterval())
 	}
 	for range 3 {
 		for _, direction := range []struct{ from, to *session }{{local, router}, {router, local}} {
-			h := direction.from.periodicPacket(start)
-			if !direction.to.accepts(h) {
-				t.Fatalf("the packet is refused: %+v", h)
+			sent := direction.from.periodicPacket(start)
+			if !direction.to.accepts(sent) {
+				t.Fatalf("the packet is refused: %+v", sent)
 			}
-			failed := direction.to.receive(h, start)
+			failed := direction.to.receive(sent, start)
 			if failed {
-				t.Fatalf("the packet causes a failure: %+v", h)
+				t.Fatalf("the packet causes a failure: %+v", sent)
 			}
 		}
 	}
@@ -41,7 +44,7 @@ func establishedPair(t *testing.T) (local, router *session) {
 
 func TestTimersAreNegotiated(t *testing.T) {
 	local, router := establishedPair(t)
-	// The router receives at most every 100 ms, and jitter shortens that interval to between 75% and 90%.
+	// The router accepts at most one packet every 100 ms. Jitter shortens the pause to between 75% and 90% of that interval.
 	if pause := local.nextPacketTime().Sub(start); pause < 75*time.Millisecond || pause > 90*time.Millisecond {
 		t.Errorf("the next packet is due after %s", pause)
 	}

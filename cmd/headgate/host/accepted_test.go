@@ -56,8 +56,8 @@ func (h configuredHost) writeAcceptedCopy(text string) {
 	h.writeTo(assemble.AcceptedConfigFile(h.stateDir), text)
 }
 
-// ForStart returns the configuration to start with, the reason why the file was rejected (fileErr), and an error if the process cannot
-// start at all. UsesVIPs is true if a virtual IP address (VIP) is configured. Only the accepted copy has a VIP in these tests.
+// If the file is invalid, each process must start from the accepted copy. Only that copy has a virtual IP address (VIP) in these tests, so
+// c.UsesVIPs() shows which configuration was loaded.
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 	for name, broken := range map[string]struct{ text, wantErr string }{
 		"an unknown key":        {withSource + withTypo, "acessLog"},
@@ -68,8 +68,10 @@ func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 		h := newConfiguredHost(t)
 		h.writeAcceptedCopy(withSource + withVIP)
 		h.writeConfig(broken.text)
-		for _, need := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
-			c, fileErr, err := configLoader(h.cmd).ForStart(need)
+		// Some processes need a source of Kubernetes objects, and others do not.
+		for _, requirement := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
+			// fileErr says why the file was rejected. err is set only if the process cannot start at all.
+			c, fileErr, err := configLoader(h.cmd).ForStart(requirement)
 			if err != nil || !c.UsesVIPs() {
 				t.Errorf("%s: want a start from the accepted copy; error: %v", name, err)
 			}
@@ -135,9 +137,9 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	}
 }
 
-// The unprivileged daemon can write the accepted copy. The privileged process that manages virtual IPs (VIPs) must therefore never run
-// a hook from that copy. Once root has saved its own copy, the process takes both addresses and hooks from root's copy.
-// A hook is a program that is listed in the setting vip.notify.
+// The unprivileged daemon can write the accepted copy. The privileged VIP process must therefore never run a hook from that copy. A hook is
+// a program that is listed in the setting vip.notify. Once root has saved its own copy of the configuration, the VIP process takes both the
+// addresses and the hooks from root's copy.
 func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 	configWithVIP := func(address, hook string) string {
 		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"
@@ -150,13 +152,13 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// expectFallback breaks the configuration file and checks the address and hook with which the VIP process would start. wantFault is
-	// the key that must be reported as untrusted, or "" if nothing may be reported.
-	expectFallback := func(address, hook, wantFault string) {
+	// expectFallback breaks the configuration file, and checks the address and hook with which the VIP process would start. wantIgnoredKey is
+	// the key of the accepted copy that the warning must name as ignored, or "" if there must be no warning.
+	expectFallback := func(address, hook, wantIgnoredKey string) {
 		t.Helper()
 		for _, broken := range []string{withTypo, ""} {
-			writeAndSaveRootCopy(broken) // systemd attempts this before each start; it must not replace a good copy
-			c, fault, _, err := loadVIPConfig(h.cmd)
+			writeAndSaveRootCopy(broken) // systemd tries to save root's copy before each start, and a broken file must not replace a good copy
+			c, warning, _, err := loadVIPConfig(h.cmd)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -166,11 +168,11 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 			if got := strings.Join(c.VIP.Notify, " "); got != hook {
 				t.Errorf("got the hook %q, want %q", got, hook)
 			}
-			if wantFault == "" && fault != "" {
-				t.Errorf("unexpected fault %q", fault)
+			if wantIgnoredKey == "" && warning != "" {
+				t.Errorf("unexpected warning %q", warning)
 			}
-			if !strings.Contains(fault, wantFault) {
-				t.Errorf("got the fault %q, want it to name %s", fault, wantFault)
+			if !strings.Contains(warning, wantIgnoredKey) {
+				t.Errorf("got the warning %q, want it to name %s", warning, wantIgnoredKey)
 			}
 		}
 	}

@@ -36,10 +36,10 @@ func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 			t.Fatal(err)
 		}
 		log.Debug("one")
-		log.Info("two level=ERROR")
+		log.Info("two level=ERROR") // the text of a message must not change its priority
 		log.Warn("three")
 		log.Error("four")
-		cli.PrintError(journal, "configuration:\nline 3")
+		cli.PrintError(journal, "configuration:\nline 3") // prints two lines, and both must get the priority <3>
 
 		text, err := os.ReadFile(journal.Name())
 		if err != nil {

@@ -18,7 +18,8 @@ func TestPushedJSON(t *testing.T) {
 		`{"origins":["https://a.test"],"methods":"GET","headers":"A","expose":"B","credentials":true,"maxAge":"5"}`)
 }
 
-// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
+// The parser of each annotation gets injection attempts. It may accept only the values that match the annotation's regular expression in
+// grammars.
 func TestHostileValues(t *testing.T) {
 	const names = `[\w\s\pZ,-]+` // words, hyphens, commas and any Unicode spaces
 	grammars := map[string]string{
@@ -30,7 +31,7 @@ func TestHostileValues(t *testing.T) {
 		"cors-allow-credentials": filtertest.Boolean,
 		"cors-max-age":           filtertest.Number,
 	}
-	for _, a := range Kind().Annotations {
+	for _, a := range Kind().Annotations { // all annotations of the CORS filter
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
 	}
 }

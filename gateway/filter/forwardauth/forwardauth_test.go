@@ -12,7 +12,8 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for an ExternalAuth filter. The filter asks an authentication server
 // whether to allow a request.
 func TestPushedJSON(t *testing.T) {
-	// A profile stands for the nginx location that forwards the call. Its name ends in a hash.
+	// A profile stands for the nginx location that forwards the call. Its name ends in a hash. The third profile is the one for HTTP/2 over
+	// TLS.
 	http2OverTLS := call.Profiles()[2]
 	f := Filter{[]Check{{
 		Call: call.Call{

@@ -36,7 +36,7 @@ describe("a span", function()
             assert.equal(s:byte(i) or false, text:byte(i) or false) -- out of range, byte() returns no value at all
             assert.equal(s:sub(i, j), tostring(text:sub(i, j)))
             assert.equal(s:sub(i), tostring(text:sub(i)))
-            i = math.abs(i) + 1
+            i = math.abs(i) + 1 -- find() gets only positive start positions
             assert.same({ s:find(wanted, i, true) }, { text:find(wanted, i, true) })
             assert.is_true(text == s)
             assert.is_true(s == text)
@@ -53,7 +53,7 @@ describe("a span", function()
         local index = { ["/a"] = 0, [true] = 0 } -- a short key and a key that is no string must not disturb the lookup
         local absent_keys = {}
         local lengths = { 128, 254, 255, 400 }
-        -- Each key differs from the beginning of base_path in one byte. Only every second key goes into the index.
+        -- Each key is a prefix of base_path in which one byte is changed to "b". Only every second key goes into the index.
         for n = 1, 400 do
             local length = lengths[random(#lengths)]
             local at = random(length)
@@ -64,6 +64,7 @@ describe("a span", function()
         for _, keys in ipairs({ index, absent_keys }) do
             for key in pairs(keys) do
                 if key ~= true then
+                    -- span.look_up(t, text) is t[text] for a text that may be a span. For an absent key, both sides are usually nil.
                     assert.equal(index[key], span.look_up(index, fixture.text(key)))
                 end
             end
@@ -71,8 +72,8 @@ describe("a span", function()
         assert.is_nil(span.look_up({}, fixture.text(base_path)))
     end)
 
-    -- span.pass_to_setter first sets a placeholder of the same length, and then overwrites nginx's copy in place.
-    -- If the getter returns a string instead of a span of that copy, it has to set the real value.
+    -- span.pass_to_setter(text, set, get, variable) first sets a placeholder of the same length. It then asks the getter for a span of
+    -- nginx's copy, and overwrites that copy in place. If the getter returns a string instead, pass_to_setter has to set the real value.
     it("is stored in nginx without becoming a Lua string, if possible", function()
         local long = ("/a"):rep(100)
         local memory = ffi.new("unsigned char[201]") -- stands for nginx's copy: 200 bytes and a NUL
@@ -91,6 +92,6 @@ describe("a span", function()
         assert.same({ placeholder }, set_calls)
 
         span.pass_to_setter(fixture.text(long), set, get_as_string, "uri")
-        assert.equal(long, set_calls[3]) -- the second call has set the placeholder again
+        assert.equal(long, set_calls[3]) -- this time, set() got the placeholder (set_calls[2]) and then the real value
     end)
 end)

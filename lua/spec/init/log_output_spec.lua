@@ -29,15 +29,16 @@ describe("the writer of a log", function()
         accepted_writes = 1
         write(LINE:rep(10), 0)
         write(LINE:rep(10), 0)
-        -- One write of at most 4 KiB takes four of the 20 lines. The first call then retries 100 times, and the second gives up at once.
+        -- The only accepted write holds at most 4 KiB, which is four of the 20 lines. So 16 lines are dropped. The first call sleeps and
+        -- retries 100 times before it gives up, and the second call gives up at once.
         assert.same({ 16, 100 }, { dropped, sleeps })
-        accepted_writes = 2
+        accepted_writes = 2 -- the reader recovers
         write("back\n", 0)
         assert.same({ LINE:rep(4), "back\n" }, written)
     end)
 
     it("does not wait while the queue is long", function()
-        write(LINE, 5 * 1024 * 1024)
+        write(LINE, 5 * 1024 * 1024) -- above the limit of 4 MiB for the backlog
         assert.same({ 1, 0 }, { dropped, sleeps })
     end)
 end)

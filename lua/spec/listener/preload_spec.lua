@@ -7,8 +7,8 @@ local PARSE_SECONDS = 0.01
 
 -- Workers parse certificates in the background and use each key once ("warm" it), so that the first handshakes are fast.
 describe("the preloading of certificates", function()
-    -- `meta` is the shared dict with the list of certificates to preload. `keys` maps each certificate's ID to its private key.
-    -- `warmed` and `freed` record the keys that were used and that left the cache.
+    -- `meta` is the shared dict with the list of certificates to preload. `keys` maps each certificate's ID to its private key. `warmed`
+    -- records the keys that the preloader has warmed, and `freed` records the keys that have left the cache.
     local meta, cache, preloader, keys, warmed, freed, clock, slept_seconds, exiting
 
     -- A fake parser. It takes PARSE_SECONDS for a new or changed certificate, and fails for an ID that is not in `keys`.
@@ -74,7 +74,7 @@ describe("the preloading of certificates", function()
     end)
 
     it("does not let long names fill the dict", function()
-        add_certificates(512, ("n"):rep(300))
+        add_certificates(512, ("n"):rep(300)) -- these IDs would take about 150 KiB
         assert.is_true(#meta:get("preload/ids") <= 48 * 1024) -- the list is one string, limited to 48 KiB
     end)
 
@@ -89,7 +89,7 @@ describe("the preloading of certificates", function()
 
     it("goes on after a certificate that cannot be parsed", function()
         add_certificates(3)
-        keys["shop/2"] = nil
+        keys["shop/2"] = nil -- makes the fake parser fail
         preloader.tick()
         assert.equal(2, #warmed)
     end)
@@ -103,7 +103,7 @@ describe("the preloading of certificates", function()
 
     it("parses for one second in the master; workers parse the rest and warm all keys", function()
         add_certificates(200)
-        preloader.in_master()
+        preloader.in_master() -- what nginx's master process runs before it starts the workers
         assert.near(1, clock, 1.1 * PARSE_SECONDS)
         assert.same({}, warmed)
         preloader.tick()
@@ -113,7 +113,7 @@ describe("the preloading of certificates", function()
 
     it("builds its list once from the existing certificates after an upgrade from release 0.4", function()
         keys["shop/a"] = "old"
-        -- The second argument is a fake of the shared dict that holds the hosts and certificates.
+        -- ensure() builds the list by scanning its second argument, a fake of the shared dict that holds the hosts and certificates.
         preload_list.ensure(meta, { get_keys = function() return { "host/a", "cert/shop/a" } end })
         preload_list.ensure(meta, { get_keys = error }) -- a second scan would raise an error
         preloader.tick()

@@ -16,6 +16,7 @@ describe("a worker that exits", function()
     it("stops polling its UDP listeners, and no other socket", function()
         local epoll = C.epoll_create1(0)
         local event = ffi.new("char[16]") -- an empty struct epoll_event
+        -- quic.leave() takes any UDP socket without a peer for a listener, so these sockets need not be bound.
         local sockets = { C.socket(AF_INET, SOCK_DGRAM, 0), C.socket(AF_INET, SOCK_STREAM, 0), C.socket(AF_INET, SOCK_DGRAM, 0) }
         --- Try to add each socket (UDP, TCP, UDP) to the epoll instance. That succeeds only if the socket is not currently in it.
         local function add_all()

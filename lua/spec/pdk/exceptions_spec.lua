@@ -10,13 +10,14 @@ local function is_exempt(exception, target, options)
     options.request_uri = target
     options.host = options.host or "a.test"
     options.request_method = options.request_method or "GET"
-    -- A fake request. Its path defaults to the target without the query, and its route has no filters (steps).
+    -- A fake request. Its path defaults to the target without the query, and its route has no filters (`steps`). fixture.text converts the
+    -- path to the form in which the proxy reads it from nginx.
     local r = {
         path = fixture.text(options.path or target:match("^[^?]*")), route = options.route or { steps = {} },
         get = function(name) return options[name] end,
         hosts = function() return {} end,
     }
-    local entry = { policy = "n/p", except = { { path = "/other" }, exception } } -- The first exception never matches.
+    local entry = { policy = "n/p", except = { { path = "/other" }, exception } } -- the entry for "/other" never matches in these tests
     return exceptions.find(entry, r) ~= nil
 end
 
@@ -36,6 +37,7 @@ describe("an entry in a policy's except list", function()
     end)
 
     it("does not cover a path that a backend could resolve to a protected path", function()
+        -- Each key is a raw request target, and its value is the path after nginx has normalized it.
         for target, normalized in pairs({
             ["/public/..;/admin"] = "/public/..;/admin",
             ["/public/%252e%252e/admin"] = "/public/%2e%2e/admin",
@@ -50,7 +52,7 @@ describe("an entry in a policy's except list", function()
     it("must cover the path before and after a rewrite", function()
         assert.is_false(is_exempt(public, "/public", { path = "/admin" }))
         assert.is_false(is_exempt(public, "/admin", { path = "/public" }))
-        local route = { steps = {}, rewrite = {} }
+        local route = { steps = {}, rewrite = {} } -- a route that rewrites the path
         assert.is_true(is_exempt(public, "/public/a.b", { route = route }))
         -- A rewrite that removes the prefix "/public/a" would leave "../admin".
         assert.is_false(is_exempt(public, "/public/a../admin", { route = route }))

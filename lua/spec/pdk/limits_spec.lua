@@ -11,8 +11,8 @@ describe("the rate limit", function()
         dict.expire = function() end -- keys never expire, as if the wall clock had been set back
     end)
 
-    -- Send a number of requests at the time `now` (in seconds), and return how many were allowed.
-    -- A bucket is created with rate.bucket(requests, period in seconds, burst).
+    -- Send a number of requests at the time `now` (in seconds), and return how many were allowed. The tests create the bucket with
+    -- rate.bucket(requests per period, period in seconds, burst).
     local function count_allowed(bucket, now, requests)
         local n = 0
         for _ = 1, requests do
@@ -36,7 +36,7 @@ describe("the rate limit", function()
     it("does not save up idle time", function()
         local bucket = rate.bucket(60, 60, 2)
         assert.equal(3, count_allowed(bucket, 100, 10)) -- one request and a burst of two
-        assert.equal(3, count_allowed(bucket, 5000, 10))
+        assert.equal(3, count_allowed(bucket, 5000, 10)) -- no more than that, even after a long pause
     end)
 end)
 
@@ -44,7 +44,7 @@ describe("the limit of requests in flight", function()
     it("is shared by all workers, and releases only the requests of a dead worker", function()
         -- The shared-memory store in which the namespace "shop" counts its requests in flight.
         local store = stores.new():open("requests", "shop")
-        local request_id = 0
+        local request_id = 0 -- the current request; the test changes it to act for another request
         local shared = { dict = fixture.dict(), lossless_dict = fixture.dict(), now = os.time } -- fake shared dicts for the counters
         shared.dict.expire = function() end
         -- Simulate the start of an nginx worker, and return its limiter.
@@ -54,7 +54,7 @@ describe("the limit of requests in flight", function()
             counters:claim(pid, is_alive) -- registers the worker
             return in_flight.new({
                 counters = counters, now = os.time,
-                place = function() return request_id end, -- identifies the current request; leave() ends that request
+                place = function() return request_id end, -- tells the limiter which request is calling enter() or leave()
             })
         end
         -- Start a new request of a client that may have two requests in flight. Report whether it is allowed.
@@ -64,9 +64,10 @@ describe("the limit of requests in flight", function()
         end
         local a, b = new_worker(1), new_worker(2)
         assert.same({ true, true, false }, { start_request(a), start_request(b), start_request(a) })
-        a:leave() -- ends the third request, which was refused and so frees no slot
+        a:leave() -- ends the current request, which is the third. That request was refused, so it frees no slot.
         assert.is_false(start_request(a))
-        -- Worker b dies, which frees its slot. reap() takes the caller's PID, and a function that says which workers are alive.
+        -- Worker b dies, which frees the slot of its request. reap() takes the caller's PID, and a function that says which workers are
+        -- alive.
         a.counters:reap(1, function(pid) return pid == 1 end)
         assert.same({ true, false }, { start_request(a), start_request(a) })
         -- The first request ends, which frees another slot.

@@ -5,7 +5,8 @@ describe("a cleanup", function()
         local current_request = "first"
         local freed = {}
         local registry = cleanups.new(function() return current_request end)
-        -- defer() registers a cleanup for the current request, and returns a function that runs it early. finish() ends that request.
+        -- defer() registers a cleanup for the current request, and returns a function that runs the cleanup early. finish() runs the
+        -- remaining cleanups of the current request.
         local function acquire(name)
             return registry.defer(function() table.insert(freed, name) end)
         end
@@ -22,6 +23,6 @@ describe("a cleanup", function()
         registry.finish()
         registry.finish()
         assert.same({ "lock", "place in the queue" }, freed)
-        assert.equal(0, registry.pending)
+        assert.equal(0, registry.pending) -- the number of cleanups that have not run yet
     end)
 end)

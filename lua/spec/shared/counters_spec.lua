@@ -4,10 +4,12 @@ local peers_fixture = require "spec.support.peers_fixture"
 local function always_alive() return true end
 
 -- The counters live in shared memory. Each worker claims a slot, and writes only its own part of a counter, so no lock is needed.
--- find(key) returns a counter's index, set() writes this worker's part, sum() adds all parts, and reap() clears the slots of dead workers.
--- claim() and reap() take the caller's PID, and a function that says whether a PID is alive.
--- `dict` maps keys to counters ("cell/<key>" = index), and `lossless_dict` records which PID holds each slot ("slot/<n>" = PID).
+--   - find(key) returns the index of the key's counter.
+--   - set(counter, n) writes this worker's part, and sum(counter) adds the parts of all workers.
+--   - claim(pid, alive) takes a slot, and reap(pid, alive) clears the slots of dead workers. `pid` is the caller's own PID,
+--     and the function `alive` says whether a given PID is running.
 describe("shared counters", function()
+    -- `dict` maps keys to counters ("cell/<key>" = index). `lossless_dict` records which PID holds each slot ("slot/<n>" = PID).
     local clock, dict, lossless_dict
 
     before_each(function()
@@ -41,7 +43,8 @@ describe("shared counters", function()
     end)
 
     it("count a worker that has started at the same moment", function()
-        -- Simulate a race: the second worker takes slot 1, and its update of the slot count (head[1]) is then lost.
+        -- Simulate a race. The second worker gets slot 1, because slot 0 looks taken. It raises head[1], the header field with the number
+        -- of used slots, and that write is then lost. When the first worker claims slot 0, it must repair the number.
         local first, second = open_counters(), open_counters()
         lossless_dict:safe_set("slot/0", 1)
         assert.is_true(second:claim(2, always_alive))
@@ -71,17 +74,19 @@ describe("shared counters", function()
         local a = start_worker(1)
         local counter = a:find("x")
         a:set(counter, 3)
-        assert.equal(0, start_worker(1):sum(counter))
+        assert.equal(0, start_worker(1):sum(counter)) -- a new worker starts with the same PID
     end)
 
     it("are cleared only once if several workers notice the same death", function()
         local a, b, c = start_worker(1), start_worker(2), start_worker(3)
         local counter = a:find("x")
         a:set(counter, 3)
+        -- Worker 1 dies, and both other workers notice it.
         local function alive(pid) return pid ~= 1 end
         b:reap(2, alive)
         c:reap(3, alive)
         assert.equal(0, b:sum(counter))
+        -- Worker 4 takes over the free slot. A further reap must not clear that slot again.
         local d = start_worker(4, alive)
         d:set(counter, 2)
         c:reap(3, alive)
@@ -99,9 +104,9 @@ describe("shared counters", function()
         assert.equal(2, first:sum(counter))
         local late = open_counters()
         assert.is_false(late:claim(2305, always_alive))
-        assert.is_nil(late:find("new"))
+        assert.is_nil(late:find("new")) -- a worker without a slot cannot create a counter
         late:set(counter, 5)
-        assert.equal(7, late:sum(counter))
+        assert.equal(7, late:sum(counter)) -- the shared 2, plus its local 5
         -- Worker 2304 dies. The late worker gets its slot, and publishes its own part.
         first:reap(1, function(pid) return pid ~= 2304 end)
         assert.is_true(late:ensure_slot())
@@ -119,13 +124,14 @@ describe("shared counters", function()
         -- The memory holds a 16-word header, one word for each of the 32,768 counters, and then 256 parts per counter.
         local parts = page + 16 + 32768 + counter * 256
         assert.equal(3, parts[0])
-        -- An old worker writes directly into the last of its 256 slots. A new worker gets slot 300, which is outside the old layout.
+        -- Simulate an old worker, which writes directly into slot 255, the last one that it knows. Then start a new worker. The slots up to
+        -- 299 are taken, so it gets slot 300, which is outside the old layout.
         for slot = 1, 299 do
             lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
         parts[255] = 4
         start_worker(301):set(counter, 10)
-        assert.equal(256, page[1]) -- an old worker reads this many parts
+        assert.equal(256, page[1]) -- this header field tells an old worker how many parts to read
         assert.equal(3 + 4 + 10, counters:sum(counter))
     end)
 
@@ -157,7 +163,7 @@ describe("shared counters", function()
         -- The search begins at counter 1, because the fake random() returns 1.
         assert.is_nil(found[nonzero_counter])
         assert.is_true(found[2])
-        a:set(nonzero_counter, 0)
+        a:set(nonzero_counter, 0) -- clean up
     end)
 
     it("assign only one counter to a key that two workers look up at the same time", function()

@@ -1,9 +1,11 @@
 local fixture = require "spec.support.fixture"
 local state = require "headgate.shared.state"
 
--- state.lua is a worker's cache of the configuration that the daemon pushes into a shared dict. There, a pointer such as "thing/a"
--- holds a hash, and "body/<hash>" holds the object's JSON. get(name, stamp) rechecks the pointer only when the stamp, which identifies
--- the configuration version, has changed. A new revision is announced to all workers through one word of shared memory.
+-- state.lua is a worker's cache of the configuration that the daemon pushes into a shared dict. In that dict, a pointer such as "thing/a"
+-- holds a hash, and "body/<hash>" holds the object's JSON.
+--
+-- The stamp is a number that identifies the version of the configuration. In most of these tests, it equals the revision. get(name, stamp)
+-- rechecks the pointer only when the stamp has changed. A new stamp is announced to all workers through one word of shared memory.
 describe("state", function()
     local dict -- a fake shared dict with the pointers and bodies; tests write its `values` directly
     local meta -- a fake shared dict with the committed revision and the number of deletes
@@ -44,6 +46,7 @@ describe("state", function()
         commit(revision)
     end
 
+    -- peek() is like get(), but is meant for background work, which must not fill the cache.
     it("caches the result of peek() only if the object is large or already in use", function()
         function worker_state.decode(text)
             return { n = tonumber(text) }
@@ -53,16 +56,17 @@ describe("state", function()
             return { ("x"):rep(decoded.n):byte(1, -1) }
         end)
         push(1, "small", "a", "2")
-        push(1, "in use", "a")
+        push(1, "in use", "a") -- points to the same body as "small"
         push(1, "large", "b", "100")
         local in_use = lists:get("in use", 1)
         assert.equal(2, #lists:peek("small", 1))
         assert.equal(in_use, lists:peek("in use", 1))
         assert.is_nil(lists:peek("missing", 1))
-        assert.same({ ["in use"] = in_use, large = lists:peek("large", 1) }, lists.values)
+        assert.same({ ["in use"] = in_use, large = lists:peek("large", 1) }, lists.values) -- `values` is the cache; "small" is not in it
     end)
 
     it("gives similar bodies different endings, to avoid collisions in LuaJIT's string table", function()
+        -- The pushed bodies all end in the same 200 bytes. The decoder checks that it never gets the same last 8 bytes twice.
         local endings = {}
         function worker_state.decode(text)
             assert.is_nil(endings[text:sub(-8)])
@@ -143,12 +147,13 @@ describe("state", function()
     it("keeps the old object when the new one cannot be used, and reports the error", function()
         push(1, "a", "h1", '{"n":1}')
         things:get("a", worker_state:stamp())
+        -- The bodies are invalid JSON, JSON that is not an object, and an object whose build fails.
         for revision, body in ipairs({ "nonsense", "7", '{"bad":true}' }) do
             push(revision + 1, "a", "x" .. revision, body)
             assert.equal(1, things:get("a", worker_state:stamp()).n)
             assert.is_string(report.errors["thing/a"])
         end
-        push(9, "a", "missing")
+        push(9, "a", "missing") -- no body is stored under this hash
         assert.equal(1, things:get("a", worker_state:stamp()).n)
         assert.equal("its body is missing", report.errors["thing/a"])
         push(10, "a", "h2", '{"n":2}')
@@ -238,7 +243,7 @@ describe("state", function()
     end)
 
     --- Create a worker that calls interrupt() right after its nth read of the revision.
-    local function interrupted(nth, interrupt)
+    local function new_interrupted_worker(nth, interrupt)
         local reads = 0
         return state.new({
             dict = dict, counters = counters, decode = fixture.decode, report = fixture.report(),
@@ -259,7 +264,8 @@ describe("state", function()
         for nth = 1, 2 do
             commit(1)
             meta.values.revision = 2 -- not announced yet
-            local other = interrupted(nth, function() commit(3) end)
+            -- While `other` announces revision 2, another worker commits revision 3.
+            local other = new_interrupted_worker(nth, function() commit(3) end)
             other:refresh()
             assert.equal(3, other:stamp(), nth)
             assert.equal(3, worker_state:stamp(), nth)
@@ -271,7 +277,7 @@ describe("state", function()
         commit(4)
         worker_state:stamp()
         worker_state:stamp()
-        assert.equal(1, report.written)
+        assert.equal(1, report.written) -- the number of reports
         assert.equal(4, report.revision)
     end)
 end)

@@ -20,9 +20,10 @@ end
 -- The fields are: bytes received, bytes sent, two histograms, counts such as "GET/200=3", failures, and the route's labels.
 local function read_route(add, fields)
     local received_bytes, sent_bytes, request_durations, upstream_durations, request_counts = unpack(fields, 1, 5)
-    local host, ingress, service, port, kind = unpack(fields, 7) -- field 6, the failures, is not converted
+    local host, ingress, service, port, kind = unpack(fields, 7) -- skips field 6, because this helper does not convert the failures
     ingress = ingress or ""
-    if not kind then -- the line omits the kind of an Ingress, and of requests without a route
+    -- The line omits the kind in two cases: the route belongs to an Ingress, or the requests matched no route (`ingress` is "").
+    if not kind then
         kind = ingress == "" and "" or "Ingress"
     end
     local labels = ('host="%s",kind="%s",ingress="%s",service="%s",port="%s"'):format(
@@ -58,7 +59,7 @@ return function(line, values)
     end
     local function add_series(name, labels, value)
         local series = "headgate_proxy_" .. name .. "{" .. labels .. "}"
-        assert(values[series] == nil, series)
+        assert(values[series] == nil, series) -- each series may appear only once
         values[series] = tonumber(value)
     end
     local line_type = table.remove(fields, 1)

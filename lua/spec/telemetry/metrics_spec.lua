@@ -11,7 +11,7 @@ local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
 local function noop() end
 
 -- Each worker counts requests locally. tick(false) flushes its counts to a shared dict, and tick(true) also marks the worker as exiting.
--- sweep() deletes the series of routes and upstreams that were deleted at least GONE_SECONDS ago.
+-- sweep() deletes the series of routes and upstreams that have been gone for GONE_SECONDS, counted from the first sweep that noticed it.
 describe("metrics", function()
     -- `vars` holds the nginx variables of the current request. vars.age is the request's duration in seconds.
     local dict, vars, now, deleted_labels, yields, handover
@@ -47,14 +47,15 @@ describe("metrics", function()
     end)
 
     -- Count one finished request of a route: by default a GET with status 200, 100 bytes in, 1,000 bytes out, and 0.02 seconds.
-    -- options.upstream is $upstream_response_time. With options.id = false, the request never got an upstream.
+    -- `collector` is the worker that counts it. options.upstream is $upstream_response_time, and options.id is the upstream's ID. With
+    -- options.id = false, the request never got an upstream.
     local function count_request(collector, label, options)
         options = options or {}
         vars = {
             request_method = options.method or "GET", request_length = "100",
             bytes_sent = "1000", age = options.seconds or 0.02,
             upstream_response_time = options.upstream,
-            headgate_upgrade = options.upgrade or "",
+            headgate_upgrade = options.upgrade or "", -- the Upgrade header that the backend gets
         }
         handover.set_label(label)
         if options.id ~= false then
@@ -70,6 +71,7 @@ describe("metrics", function()
     local function scrape(options)
         options = options or {}
         local text = {}
+        -- The two callbacks at the end receive each piece of the text, and yield.
         exposition.write({
             dict = dict, dicts = { { name = "state", dict = dict } },
             get = function(name) return ({ connections_active = "3" })[name] end,
@@ -81,23 +83,23 @@ describe("metrics", function()
             revision = 12, alive = options.alive or function() return true end,
             counted = options.counted or {},
         }, function(piece) text[#text + 1] = piece end, function() yields = yields + 1 end)
-        local lines = {}
+        local samples = {}
         for line in table.concat(text):gmatch("[^\n]+") do
-            read_compact(line, lines) -- expands the one-line form of a route's or upstream's series
+            read_compact(line, samples) -- expands the one-line form of a route's or upstream's series
             local name, value = line:match("^([^#].*) (%S+)$") -- an ordinary sample, such as "headgate_proxy_revision 12"
             if name then
-                assert.is_nil(lines[name], name)
-                lines[name] = tonumber(value)
+                assert.is_nil(samples[name], name)
+                samples[name] = tonumber(value)
             end
         end
-        return lines
+        return samples
     end
 
     local LABELS = 'host="a.test",kind="Ingress",ingress="shop/web",service="cart",port="80"'
 
     it("counts a negative duration as zero, for a wall clock that was set back", function()
         count_request(worker, metrics.label("a.test", SOURCE), { seconds = -7200 })
-        worker:flush(function() end)
+        worker:flush(function() end) -- the argument is the function with which the flush yields
         local scraped = scrape()
         assert.equal(0, scraped["headgate_proxy_request_duration_seconds_sum{" .. LABELS .. "}"])
         assert.equal(1, scraped["headgate_proxy_request_duration_seconds_count{" .. LABELS .. "}"])
@@ -133,8 +135,8 @@ describe("metrics", function()
         for _, seconds in ipairs({ 0, 0.004, 0.03, 0.2, 3, 60 }) do
             count_request(worker, label, { seconds = seconds, upstream = "9.000, 0.030" })
         end
-        count_request(worker, label, { upstream = "-" })
-        count_request(worker, label, { seconds = 3600, status = 101, upstream = "3600.000" }) -- a tunnel
+        count_request(worker, label, { upstream = "-" }) -- takes the default 0.02 s, and has no upstream time
+        count_request(worker, label, { seconds = 3600, status = 101, upstream = "3600.000" }) -- a tunnel, such as a WebSocket
         worker:tick(false)
         local scraped = scrape()
         local function bucket(name, le)
@@ -261,7 +263,7 @@ describe("metrics", function()
         now = now + metrics.GONE_SECONDS - 1
         worker:sweep()
         assert.equal(1, scrape()[name])
-        deleted_labels[label] = nil -- it came back
+        deleted_labels[label] = nil -- the route comes back, which resets the wait
         worker:sweep()
         deleted_labels[label] = true
         worker:sweep()
@@ -297,7 +299,8 @@ describe("metrics", function()
     end)
 
     it("reports the counters of upstreams until they are deleted", function()
-        -- `refused` counts denied retries. `broken` and `overflowed` count the requests that a concurrency limit or its queue rejected.
+        -- `refused` counts denied retries. `broken` counts the requests that a concurrency limit rejected, and `overflowed` those that its
+        -- queue rejected.
         local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
             overflowed = 4 }
         -- The fake hands its counts over only once, so the second tick must add nothing.
@@ -309,6 +312,7 @@ describe("metrics", function()
         end }
         worker:tick(false)
         worker:tick(false)
+        -- The upstream's current state is not counted. It is read during the scrape.
         local scraped = scrape({ used = { {
             upstream = "shop/cart/80#x", peers = 3, ejected = 1, down = 0, inFlight = 5,
             panic = true,
@@ -334,7 +338,8 @@ describe("metrics", function()
         worker2.pid = 8
         local request_key
         handover.place = function() return request_key end -- place() identifies the current request
-        -- Open one WebSocket in the first worker and two in the second. Each is followed by an ordinary request.
+        -- Open one WebSocket in the first worker (request 1), and two in the second (requests 2 and 3). Each is followed by an ordinary
+        -- request, which track_upgrade() must not count.
         for i, collector in ipairs({ worker, worker2, worker2 }) do
             request_key = i
             vars = { headgate_upgrade = "websocket" }
@@ -354,9 +359,10 @@ describe("metrics", function()
         assert.equal(2, scrape().headgate_proxy_websockets)
         worker2:tick(true) -- an exiting worker flushes after each request
         assert.equal(2, scrape().headgate_proxy_websockets)
-        request_key = 3
+        request_key = 3 -- the second worker's other WebSocket ends
         count_request(worker2, "", { status = 101, upgrade = "websocket" })
         assert.equal(1, scrape().headgate_proxy_websockets)
+        -- The exiting worker has no WebSocket left, so it is not counted any more. A dead worker is never counted.
         assert.equal(1, scrape().headgate_proxy_workers)
         assert.equal(0, scrape({ alive = function() return false end }).headgate_proxy_workers)
     end)
@@ -366,9 +372,10 @@ describe("metrics", function()
             count_request(worker, metrics.label("host" .. i .. ".test", SOURCE))
         end
         worker:tick(false)
-        -- A sweep yields after every 10 routes, and the exposition writes 64 routes per piece.
+        -- The first tick also sweeps, and a sweep yields after every 10 routes.
         assert.is_true(yields >= 100, "adding and sweeping: " .. yields)
         yields = 0
+        -- The exposition writes 64 routes per piece, so 1000 routes need at least 15 pieces.
         local pieces, longest = 0, 0
         exposition.write({
             dict = dict, dicts = {}, get = noop, each_used = noop, revision = 1,
@@ -388,6 +395,7 @@ describe("metrics", function()
             for i = 1, hosts do
                 count_request(worker, metrics.label("host" .. i .. ".test", SOURCE))
             end
+            -- work.count calls f with a fake yield function. Its second result is the most instructions between two yields.
             local _, longest = work.count(f)
             return longest
         end
@@ -407,6 +415,7 @@ describe("metrics", function()
     end)
 
     it("keeps only as many local entries as there are active routes per second", function()
+    -- An entry holds a worker's local counts for one route. Each second, 10 new routes get requests, and must reuse the 10 entries.
         local function entries()
             local n = #worker.entry_pool -- the pool of unused entries
             for _ in pairs(worker.entries) do
@@ -485,7 +494,7 @@ describe("metrics", function()
 
     it("has the common prefix and a help sentence for each family", function()
         for _, family in ipairs(families) do
-            local name, help = family[1], family[4]
+            local name, help = family[1], family[4] -- a family is { name, type, labels, help }
             assert.truthy(name:find("^headgate_proxy_"))
             assert.truthy(help:find("%.$"), name)
         end

@@ -11,9 +11,13 @@ local function md5(text)
 end
 
 --- Create a fake gateway with one upstream, whose affinity settings are `config`. The session cookie is named "s".
--- Tests can change these fields: now (the clock), jumped (how far the wall clock has jumped), var (nginx variables),
--- known (the peers by address) and values (the shared dict's contents). `sets` counts the writes to the dict, and `key` is the
--- hash key that the load-balancing algorithm got last. Setting `blocked` on a peer makes it unavailable, as an ejection does.
+-- Tests can change these fields of the gateway:
+--   now     the clock, in seconds
+--   jumped  how far the wall clock has jumped away from `now`
+--   var     the nginx variables
+--   known   the peers by address. Setting `blocked` on a peer makes it unavailable, as an ejection does.
+--   values  the contents of the shared dict
+-- They can also read `sets`, the number of writes to that dict, and `key`, the last hash key that the load-balancing algorithm got.
 local function new_gateway(config)
     local gateway = { var = {}, now = 1000, jumped = 0, turn = 0, dict = nil, known = {} }
     local ngx = {
@@ -160,14 +164,16 @@ local function assert_nobody_moves(gateway, clients)
     return count
 end
 
---- Check changeOnFailure: a session moves when its peer fails, and stays with the new peer afterwards.
+--- Check the cookie option changeOnFailure: a session moves when its peer fails, and stays with the new peer afterwards. Returns the
+-- gateway.
 local function assert_rebinds_on_failure(cookie)
     cookie.name = "s"
     cookie.changeOnFailure = true
     local gateway, clients = gateway_with_sessions({ cookie = cookie }, 3, 90)
-    request_from_each(gateway, clients, { ["10.0.0.2:80"] = true })
+    request_from_each(gateway, clients, { ["10.0.0.2:80"] = true }) -- this peer fails
     assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"])
-    -- Sessions leave an ejected peer for good, but return to a peer that was only at its concurrency limit.
+    -- Sessions leave an ejected peer for good. They return to a peer that was blocked only because it was at its concurrency limit
+    -- (`full`).
     local peer = gateway.known["10.0.0.1:80"]
     for _, full in ipairs({ true, false }) do
         peer.blocked = true
@@ -243,6 +249,7 @@ for name, config in pairs(MODES) do
 
         it("temporarily moves the clients of a blocked peer to ready peers", function()
             local gateway = new_gateway(config)
+            -- Three peers are ready, and 10.0.0.4 is draining.
             gateway.push({ "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80" }, { "10.0.0.4:80" })
             local clients = new_clients(300)
             request_from_each(gateway, clients)
@@ -292,6 +299,7 @@ for name, config in pairs(MODES) do
                 for i, client in ipairs(clients) do
                     gateway.request(client)
                     assert.is_string(state_of[client.peer])
+                    -- With a balanced cookie, a session may also move because a peer was added.
                     if name ~= "balanced" and state_of[before[i]] then
                         assert.equal(before[i], client.peer)
                     end
@@ -322,6 +330,7 @@ describe("affinity balanced", function()
         local first = gateway.request(client)
         assert.is_nil(client.set_cookie)
         assert.equal(first, gateway.request(client))
+        -- Random bytes as a cookie must never appear in Set-Cookie.
         for _ = 1, 500 do
             local bytes = {}
             for i = 1, random(200) do
@@ -390,12 +399,13 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
         end
-        -- A request this soon after the last write does not rewrite the binding, but must still extend it.
+        -- The binding is rewritten at most every 600 / 16 seconds. A request after only 30 seconds does not rewrite it, but the client must
+        -- still keep its peer for the full timeout after that request.
         gateway.now = gateway.now + 30
         request_from_each(gateway, clients)
         gateway.now = gateway.now + 599
         assert_nobody_moves(gateway, clients)
-        gateway.now = gateway.now + 600 + 38 -- the timeout, plus the interval between rewrites (600 / 16)
+        gateway.now = gateway.now + 600 + 38 -- the timeout, plus that interval between rewrites
         assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
     end)
 
@@ -407,7 +417,7 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
             gateway.jumped = 2 * jump
-            gateway.now = gateway.now + 600 + 38
+            gateway.now = gateway.now + 600 + 38 -- the timeout, plus the interval between rewrites of a binding (600 / 16)
             assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
         end)
     end
@@ -436,6 +446,7 @@ describe("affinity by address", function()
         for _, address in ipairs(pods(5)) do
             assert.is_true(seen[address])
         end
+        -- The mapped form, ::ffff:10.1.2.3, must use the binding of 10.1.2.3, and must not write a second one.
         local plain = { address = string.char(10, 1, 2, 3) }
         local mapped = { address = ("\0"):rep(10) .. "\255\255" .. plain.address }
         gateway.request(plain)
@@ -446,11 +457,12 @@ describe("affinity by address", function()
 
     it("picks the same peers after the bindings are lost", function()
         local gateway, clients = gateway_with_sessions(MODES.address, 5, 200)
-        gateway.values = {} -- evicted, or another proxy
+        gateway.values = {} -- as if the bindings were evicted, or the clients had moved to another proxy
         assert_nobody_moves(gateway, clients)
     end)
 end)
 
+-- The setting `hash` builds a hash key from the request. In these tests, the key is the query argument q.
 describe("affinity by hash", function()
     it("gives the key to the algorithm", function()
         local gateway = new_gateway({ hash = { { "argument", "q" } } })

@@ -1,8 +1,11 @@
 -- Load balancing must give the same results regardless of how requests are spread over the nginx workers.
+--
 -- Every test has one upstream, "u". A "runtime" is one worker's state for that upstream, and a "peer" is one of its endpoints.
--- runtime.ready[1] is the peer a:1. registry:finished(upstream, status, variables) records the end of a request, as the log phase does.
--- admission:enter() takes one of the upstream's request slots, and waits in the queue if necessary. It returns false if it gets none.
--- queue:join(maximum length, deadline) only adds a request to the queue.
+--   - runtime.ready[1] is the peer a:1.
+--   - runtime.registry:finished(upstream, status, variables) records the end of a request, as the log phase does.
+--   - runtime.admission:enter() takes one of the upstream's request slots, and waits in the queue if necessary. It returns false
+--     if it gets no slot.
+--   - runtime.admission.queue:join(maximum length, deadline) only adds a request to the queue, and does not wait.
 local crowd = require "spec.support.crowd"
 local peers_fixture = require "spec.support.peers_fixture"
 
@@ -54,8 +57,8 @@ for _, workers in ipairs({ 1, 64 }) do
             for i = 1, 1000 do
                 proxy.clock.at = proxy.clock.at + 0.01
                 local runtime = proxy.any()
-                runtime:sync_health()
-                local promised = runtime:began()
+                runtime:sync_health() -- applies the ejections of other workers
+                local promised = runtime:began() -- counts the request, and says whether it may be retried
                 local fails = i % nth == 0
                 if promised and fails then
                     local allowed = runtime:retry()
@@ -71,8 +74,8 @@ for _, workers in ipairs({ 1, 64 }) do
         end
 
         it("the retry budget allows its share and no more", function()
-            assert.equal(100, count_retries(10))
-            -- 20 % of 1,000 requests, plus the minimum of 3 per second.
+            assert.equal(100, count_retries(10)) -- all 100 failures fit into the budget
+            -- If every request fails, the budget allows 20 % of the 1,000 requests, plus 3 retries in each of the 10 seconds.
             assert.near(230, count_retries(1), 10)
         end)
 
@@ -105,6 +108,7 @@ for _, workers in ipairs({ 1, 64 }) do
             assert.is_true(stuck.admission:enter())
             assert.is_true(stuck:enter(stuck.ready[1]))
             stuck:eject(stuck.ready[1], "hangs")
+            -- Only b:1 is left, with its limit of one request. The stuck request must not count against that limit.
             assert.is_true(proxy.any().admission:enter())
             assert.is_false((proxy.any().admission:enter()))
         end)
@@ -114,6 +118,7 @@ end
 describe("the queue", function()
     it("skips the requests of a worker that is stuck", function()
         local proxy = start_proxy(2, WITH_QUEUE)
+        -- Worker 1 queues a request, but never takes the free slot. Worker 2 comes later.
         proxy.runtimes[1].admission.queue:join(5, math.huge)
         local before = proxy.clock.at
         assert.is_true(proxy.runtimes[2].admission:enter())
@@ -150,7 +155,8 @@ describe("a peer", function()
         local proxy = start_proxy(1, FOUR_PEERS, { get = FAILURE, lacks_ports = function() return true end })
         local runtime = proxy.any()
         -- Report a failed connection in every possible way, three times. That would normally eject the peer.
-        local header_time, no_mark = "- : ", "" -- this $upstream_header_time means that the attempt got no response
+        -- This $upstream_header_time means that the attempt got no response. The mark is per-request state, which is empty here.
+        local header_time, no_mark = "- : ", ""
         for _ = 1, 3 do
             runtime.registry:finished("u", 502, FAILURE)
             runtime.registry:finished("u", 500, FAILURE)
@@ -166,6 +172,6 @@ describe("a peer", function()
         runtime.registry:finished("u", 502, FAILURE)
         proxy.clock.at = proxy.clock.at + 6 -- successes are only tracked for 5 s after a failure
         runtime.registry:finished("u", 200, SUCCESS)
-        assert.is_false(runtime.examines_all_requests)
+        assert.is_false(runtime.examines_all_requests) -- true would make the log phase process every request
     end)
 end)

@@ -1,5 +1,6 @@
--- timer_scan.new(list, visit, sleep) returns a function that scans nginx's timers in batches.
--- list(from, limit) returns one batch and the cursor of the next, or no cursor after the last batch.
+-- timer_scan.new(list, visit, sleep) returns a function that scans nginx's timers in batches. The scan calls list(from, limit) to get a
+-- batch, visit(batch) to process it, and sleep() between two batches. `list` returns the batch, and the cursor `from` for the next call.
+-- After the last batch, it returns no cursor.
 local timer_scan = require "headgate.upstream.timer_scan"
 
 local function noop() end
@@ -8,11 +9,12 @@ describe("a scan of the timers", function()
     it("pauses between batches, and does not start again meanwhile", function()
         local events = {}
         local scan
+        -- This fake has two batches, the strings "first" and "second". The cursor of the second batch is also the string "second".
         local function list(from)
             if from == nil then
                 return "first", "second"
             end
-            return from, nil -- the last batch is named after its cursor
+            return from, nil
         end
         local function sleep()
             table.insert(events, "pause")
@@ -25,7 +27,7 @@ describe("a scan of the timers", function()
 
     it("ends although new timers keep coming", function()
         local complete = false
-        -- This list never ends, unless the scan asks for a batch without a limit.
+        -- This list always has a further batch. So the scan can end only by asking for all remaining timers at once, without a limit.
         local function list(_, limit)
             complete = limit == nil
             if complete then

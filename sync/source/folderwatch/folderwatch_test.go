@@ -64,6 +64,7 @@ func (d testDir) symlink(link, target string) {
 	d.rename(link+".new", link)
 }
 
+// exchange atomically swaps two files or folders.
 func (d testDir) exchange(one, other string) {
 	d.t.Helper()
 	d.must(unix.Renameat2(unix.AT_FDCWD, d.path(one), unix.AT_FDCWD, d.path(other), unix.RENAME_EXCHANGE))
@@ -295,10 +296,11 @@ func TestFollowRemovesUnneededWatches(t *testing.T) {
 	}
 }
 
-// Each case has a followed path, the folders that must be watched, the single entries that must be tracked, and further paths whose
-// events must count as changes. "" is the test's folder, and ".." is its parent.
-// For example, following etc/f needs a watch on etc for the entry etc/f, and a watch on the test's folder for the entry etc. For a path
-// that does not exist, the first missing name is tracked in the same way.
+// To notice changes of a path, a Watch puts inotify watches on some folders, and reacts only to certain names in them. For example,
+// following etc/f needs a watch on the folder etc for the name etc/f, and a watch on the test's folder for the name etc.
+//
+// Each case has the path to follow, the expected folders and names, and further paths whose events must count as changes (alsoRelevant). ""
+// is the test's folder, and ".." is its parent.
 func TestWatchTargetsOfAPath(t *testing.T) {
 	d := newTestDir(t)
 	d.write("etc/f", "1")
@@ -311,6 +313,8 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 	}{
 		{"etc/f", []string{"", "etc"}, []string{"etc", "etc/f"}, nil},
 		{"etc", []string{"", "etc"}, []string{"etc"}, []string{"etc/anything"}},
+		// The path does not exist, so only its first missing name is tracked. The test's folder is then the last existing folder of the path, so
+		// it is tracked as a name in its parent. The same holds for the circular link in the last case.
 		{"none/at/all", []string{"", ".."}, []string{"", "none"}, nil},
 		{
 			"srv/current/conf", []string{"", "srv", "srv/releases/1", "srv/releases/1/conf"},
@@ -363,8 +367,8 @@ func TestQueueOverflowCausesASignal(t *testing.T) {
 	}
 	d := newTestDir(t)
 	d.mkdir("conf")
+	// Unlike Start, newWatch does not read any events. The test begins to read them with w.listen, once the queue is full.
 	w := newWatch(Config{})
-	// Nobody reads the events until the queue is full.
 	if w.watcher, err = newInotify(w.onChange); err != nil {
 		t.Fatal(err)
 	}
@@ -414,7 +418,7 @@ func TestSettle(t *testing.T) {
 		signals int           // the number of further signals, 50 ms apart
 		cancel  time.Duration // when the context is canceled, or 0 for never
 		want    time.Duration // how long Settle should take
-		settled bool
+		settled bool          // the expected result of Settle
 	}{
 		{name: "nothing more comes", want: 60 * time.Millisecond, settled: true},
 		{name: "three more", signals: 3, want: 3*50*time.Millisecond + config.Quiet, settled: true},
@@ -433,6 +437,7 @@ func TestSettle(t *testing.T) {
 					for range c.signals {
 						select {
 						case <-time.After(50 * time.Millisecond):
+							// Send a signal, unless one is already waiting.
 							select {
 							case w.signal <- struct{}{}:
 							default:

@@ -98,7 +98,7 @@ func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any)
 		if a.noPatch {
 			return http.StatusForbidden, metav1.StatusReasonForbidden
 		}
-		if !a.expires[name].After(now) {
+		if !a.expires[name].After(now) { // the Event has expired, or has never existed
 			return http.StatusNotFound, metav1.StatusReasonNotFound
 		}
 		event = a.events[name]
@@ -242,7 +242,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 		advanceClock(2 * time.Hour)
 		count := server.visibleEvents()["no web"]
 		if count != 5 {
-			t.Errorf("observed %d times in two hours, want 5: once, and every half hour by one host", count)
+			t.Errorf("observed %d times in two hours, want 5: once at the start, and then every half hour by one host", count)
 		}
 		server.takeWriteCounts()
 		for range 3 { // restarts, each with a change of the leader
@@ -258,6 +258,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 		if newCount := server.visibleEvents()["no web"]; newCount != count {
 			t.Errorf("restarts within half an hour made a count of %d into %d", count, newCount)
 		}
+		// In 12 hours, the Event is refreshed 24 times, give or take one.
 		advanceClock(12 * time.Hour)
 		if newCount := server.visibleEvents()["no web"]; newCount < count+23 || newCount > count+25 {
 			t.Errorf("12 hours later: observed %d times after %d, want one more each half hour", newCount, count)
@@ -270,6 +271,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 	})
 }
 
+// Many lasting problems must all stay visible, without flooding the API server with writes.
 func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	const problemCount = 1500
 	const maxWritesPerMinute = 11 * 60 // the Writer's rate limit is 10 Events per second, plus a burst of 50
@@ -280,7 +282,7 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 			problems[i] = problemWith("1", problem.BackendNotFound, fmt.Sprintf("no web-%d", i))
 		}
 		w, stop := server.startWriter(t, "host-1", problems...)
-		advanceClock(20 * time.Minute)
+		advanceClock(20 * time.Minute) // enough time to write all Events for the first time
 		for hour := range 3 {
 			if shown := len(server.visibleEvents()); shown != problemCount {
 				t.Errorf("after %d hours %d of %d Problems are visible", hour, shown, problemCount)

@@ -21,22 +21,22 @@ func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 		Meta:            snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
 		StatusAddresses: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}}, // its current status
 	}
-	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, ServedIngresses: []snapshot.Key{web.Key}}
-	tracker := newWriteTracker()
-	w.Update(d)
-	if jobs := w.ingressStatusJobs(&d, tracker); len(jobs) != 0 {
+	desired := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, ServedIngresses: []snapshot.Key{web.Key}}
+	tracker := newWriteTracker() // remembers the results of earlier writes; here there are none
+	w.Update(desired)
+	if jobs := w.ingressStatusJobs(&desired, tracker); len(jobs) != 0 {
 		t.Fatalf("%d writes for a correct status", len(jobs))
 	}
 
-	w.Update(d) // the Ingresses are unchanged, as when only an endpoint has changed
-	if n := testing.AllocsPerRun(100, func() { w.ingressStatusJobs(&d, tracker) }); n != 0 {
+	w.Update(desired) // the Ingresses are unchanged, as when only an endpoint has changed
+	if n := testing.AllocsPerRun(100, func() { w.ingressStatusJobs(&desired, tracker) }); n != 0 {
 		t.Errorf("%v allocations although no Ingress has changed", n)
 	}
 
 	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.2"}}); err != nil {
 		t.Fatal(err)
 	}
-	if jobs := w.ingressStatusJobs(&d, tracker); len(jobs) != 1 {
+	if jobs := w.ingressStatusJobs(&desired, tracker); len(jobs) != 1 {
 		t.Errorf("%d writes after the address has changed, want 1", len(jobs))
 	}
 }

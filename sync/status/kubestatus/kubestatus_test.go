@@ -78,10 +78,12 @@ func pendingJobs(w *Writer, tracker *writeTracker, d Desired) []string {
 // The steps run in order on the same Writer, which remembers the Ingresses that it has served.
 func TestStatusJobs(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10", "edge.example.org"), newWriteTracker()
+	// ours is a status with both of the Writer's addresses. Their order and the extra port must not count as a difference.
 	ours := []networkingv1.IngressLoadBalancerIngress{
 		{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"},
 	}
 	other := networkingv1.IngressLoadBalancerIngress{IP: "198.51.100.1"}
+	// In each step, desiredState takes the names of the served Ingresses, and then all existing Ingresses.
 	for _, step := range []struct {
 		name string
 		d    Desired
@@ -96,6 +98,7 @@ func TestStatusJobs(t *testing.T) {
 			[]string{"publish 2"},
 		},
 		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
+		// The Writer has never served c, so it leaves the status of c alone.
 		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
 		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
 		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
@@ -112,7 +115,7 @@ func TestStatusJobs(t *testing.T) {
 func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	d := desiredState([]string{"a"}, ingress("a", "1", "5"))
-	// ingressWrites maps an Ingress's UID to the resourceVersion that was patched.
+	// ingressWrites maps an Ingress's UID to the resourceVersion that was patched. So version 5 of the Ingress "a" has been written.
 	tracker.ingressWrites["1"] = "5"
 	tracker.ingressWrites["gone"] = "7"
 	if got := pendingJobs(w, tracker, d); len(got) != 0 {
@@ -161,6 +164,7 @@ func TestNoAddressesTouchNoStatus(t *testing.T) {
 	}
 }
 
+// problemWith returns a problem of the Ingress shop/a, with the given UID.
 func problemWith(uid string, reason problem.Reason, message string) problem.Problem {
 	return problem.Problem{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "a", UID: uid}, Reason: reason, Message: message}
 }
@@ -174,6 +178,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 			d.Problems = problems
 			return d
 		}
+		// markAllWritten pretends that the API server has stored all pending Events.
 		markAllWritten := func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -184,6 +189,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 				}
 			}
 		}
+		// expectJobCount passes a desired state to the Writer, and checks the number of Events that it would write.
 		expectJobCount := func(name string, want int, d Desired) {
 			t.Helper()
 			if got := pendingJobs(w, tracker, d); len(got) != want {
@@ -195,6 +201,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		expectJobCount("still unwritten", 1, withProblems(p))
 		markAllWritten()
 		expectJobCount("written", 0, withProblems(p))
+		// An object from a manifest file has no UID.
 		expectJobCount("an object from a manifest file gets no Event", 0, withProblems(p, problemWith("", problem.HostConflict, "m")))
 		expectJobCount("the same message for another field", 1,
 			withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
@@ -206,7 +213,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		expectJobCount("ends again", 1, withProblems())
 		markAllWritten()
 		expectJobCount("stays away", 0, withProblems())
-		<-time.After(retention + time.Minute)
+		<-time.After(retention + time.Minute) // retention is how long a resolved problem is remembered
 		expectJobCount("is forgotten", 0, withProblems())
 		if len(w.trackedEvents.warnings)+len(w.trackedEvents.resolutions) != 0 {
 			t.Errorf("%d warnings and %d resolutions are left, want none", len(w.trackedEvents.warnings), len(w.trackedEvents.resolutions))
@@ -229,12 +236,12 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	withoutProblem := withProblem
 	withProblem.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
 	events.update(&withProblem, time.Unix(1, 0))
-	tracked := events.warnings[key]
+	tracked := events.warnings[key] // the write of this Warning begins here
 	events.update(&withoutProblem, time.Unix(2, 0))
 	if len(events.resolutions) != 0 {
 		t.Fatalf("a resolution for an unreported problem: %v", events.resolutions)
 	}
-	resolutionAdded := events.markReported(tracked, occurrences)
+	resolutionAdded := events.markReported(tracked, occurrences) // the write ends, after the problem has ended
 	if !resolutionAdded || len(events.resolutions) != 1 {
 		t.Fatalf("the problem was reported after it ended: got the resolutions %v, want one", events.resolutions)
 	}
@@ -247,7 +254,7 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	withProblem.Problems = append(withProblem.Problems, problemWith("1", problem.BackendNotFound, "no api"))
 	events.update(&withProblem, time.Unix(1, 0))
 	tracked = events.warnings[key]
-	withProblem.Problems = withProblem.Problems[1:]
+	withProblem.Problems = withProblem.Problems[1:] // "no web" ends, and "no api" remains
 	events.update(&withProblem, time.Unix(2, 0))
 	resolutionAdded = events.markReported(tracked, occurrences)
 	if resolutionAdded || len(events.resolutions) != 0 {
@@ -305,7 +312,7 @@ func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {
 	if len(due) != batchSize || !next.Equal(now) {
 		t.Errorf("%d due, next in %v", len(due), next.Sub(now))
 	}
-	firstJob := jobs[:1]
+	firstJob := jobs[:1] // the job named "0"
 	for i, want := range []time.Duration{firstRetry, 2 * firstRetry, 4 * firstRetry} {
 		if times := tracker.recordFailure("0", now); times != i+1 {
 			t.Errorf("%d times", times)
@@ -329,6 +336,7 @@ func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {
 	if due, _ := tracker.dueJobs(firstJob, now); len(due) != 1 {
 		t.Error("a success ends the back-off")
 	}
+	// firstTime lets the Writer log each warning only once.
 	if !tracker.firstTime("a") || tracker.firstTime("a") || !tracker.firstTime("b") {
 		t.Error("firstTime must be true once for each text")
 	}
@@ -369,6 +377,7 @@ func TestNewValidatesConfigAndSetsDefaults(t *testing.T) {
 	}
 }
 
+// The Writer from newWriter never gets a client. Run must wait without becoming the leader, and return when its context ends.
 func TestRunWaitsForAClientAndEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWriter(t, "192.0.2.10")
@@ -426,7 +435,7 @@ func TestProblemLog(t *testing.T) {
 	if got := observe(many...); strings.Count(got, "\n") != maxLines+1 || !strings.Contains(got, "unsaid=200") {
 		t.Errorf("%d lines", strings.Count(got, "\n"))
 	}
-	if got := observe(); strings.Count(got, "\n") != maxLines {
+	if got := observe(); strings.Count(got, "\n") != maxLines { // only the logged problems get a line about their end
 		t.Errorf("%d lines at the end", strings.Count(got, "\n"))
 	}
 	NewProblemLog(nil).Observe(many) // A nil logger must not cause a panic.
@@ -456,7 +465,8 @@ func TestLeadership(t *testing.T) {
 	}
 }
 
-func TestOtherAddressesArePublished(t *testing.T) {
+// Publish replaces the addresses of a running Writer, unless one of the new addresses is invalid.
+func TestPublishReplacesTheAddresses(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	ours := networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}
 	d := desiredState([]string{"a"}, ingress("a", "1", "5", ours))

@@ -45,11 +45,11 @@ func TestAFrozenAPIServerDoesNotHoldUpTheStop(t *testing.T) {
 				}
 				server.frozen.Store(true)
 			})
-			stop := time.Now().Add(2*time.Second + frozenFor)
-			ctx, cancel := context.WithDeadline(t.Context(), stop)
+			stopTime := time.Now().Add(2*time.Second + frozenFor)
+			ctx, cancel := context.WithDeadline(t.Context(), stopTime)
 			defer cancel()
-			w.runElection(ctx)
-			if took := time.Since(stop); took > 5*time.Second { // on the fake clock
+			w.runElection(ctx)                                      // competes for the Lease until ctx ends, and then releases it
+			if took := time.Since(stopTime); took > 5*time.Second { // on the fake clock
 				t.Errorf("frozen for %s: the stop took %s", frozenFor, took)
 			}
 		})

@@ -12,9 +12,11 @@ import (
 )
 
 // Each key lists the expected status and reason of an EdgePolicy's conditions: Accepted, ResolvedRefs, and then any condition about a
-// login. Served is the version in force, which for an invalid policy can be its last valid version.
-// For example, "[True Accepted False SecretNotFound]" means Accepted=True with the reason Accepted, and ResolvedRefs=False with the
-// reason SecretNotFound. For a login, Provider is the state of the identity provider, and SessionCheck says how deleted users are noticed.
+// login. For example, "[True Accepted False SecretNotFound]" means Accepted=True with the reason Accepted, and ResolvedRefs=False with the
+// reason SecretNotFound.
+//
+// Each value is the state of the policy. Served is the version in force, which for an invalid policy can be its last good version. If the
+// policy has a login, Provider is the state of the identity provider, and SessionCheck says how deleted users are noticed.
 func TestConditionsOfAPolicy(t *testing.T) {
 	served := &edgepolicy.Policy{}
 	fault := func(reason problem.Reason) problem.Problem {
@@ -44,7 +46,8 @@ func TestConditionsOfAPolicy(t *testing.T) {
 	}
 }
 
-// The Ready condition copies the first False condition, or else the first Unknown one. Keys have the form "TYPE STATUS REASON: MESSAGE".
+// The Ready condition copies the first condition that is False. If there is none, it copies the first one that is Unknown. Each key is the
+// expected Ready condition, in the form "TYPE STATUS REASON: MESSAGE".
 func TestReadySumsUpTheConditionsOfAPolicy(t *testing.T) {
 	served := &edgepolicy.Policy{}
 	invalid := problem.Problem{Reason: problem.InvalidPolicy, Message: "no such field"}
@@ -73,6 +76,7 @@ func TestLoginConditionsAreRemovedWithTheLogin(t *testing.T) {
 		s.Object, s.Served = &snapshot.EdgePolicy{}, &edgepolicy.Policy{}
 		return policyStatus(&Desired{Policies: []*edgepolicy.Status{&s}}, snapshot.Key{}).Conditions
 	}
+	// Provider and SessionCheck each cause one condition about the login.
 	before := conditionsOf(edgepolicy.Status{Provider: edgepolicy.ProviderReady, SessionCheck: edgepolicy.SessionCheck{Mode: "Redirect"}})
 
 	var got []string

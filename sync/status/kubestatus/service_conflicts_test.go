@@ -77,7 +77,8 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 		w.leader.startLeading(t.Context())
 		tracker := newWriteTracker()
 		version := 0
-		// simulate shows the Writer a new version of the Service every second. Without a status, the other controller has cleared it each time.
+		// simulate shows the Writer a new version of the Service every second, with the given status. An empty status means that the other
+		// controller has cleared it each time.
 		simulate := func(seconds int, status ...corev1.LoadBalancerIngress) {
 			for range seconds {
 				version++
@@ -91,7 +92,7 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 		if counter.statuses != undelayedWrites || len(w.Conflicts()) != 0 {
 			t.Fatalf("a cleared status is not restored at once: %d writes, %v", counter.statuses, w.Conflicts())
 		}
-		// Five more writes follow, after pauses of 10, 20, 40, 80 and 160 s. The next pause of 5 minutes ends only after these 600 s.
+		// In the next 600 s, five more writes follow, after pauses of 10, 20, 40, 80 and 160 s. The next pause, of 5 minutes, ends too late.
 		simulate(600)
 		if counter.statuses != undelayedWrites+5 || counter.events != 1 {
 			t.Errorf("%d writes and %d Events, want %d and 1", counter.statuses, counter.events, undelayedWrites+5)
@@ -125,7 +126,7 @@ func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 		if counter.events != 1 || counter.statuses != 0 {
 			t.Fatalf("%d Events and %d statuses, want 1 and 0", counter.events, counter.statuses)
 		}
-		w.Update(contestedService(1))
+		w.Update(contestedService(1)) // the same Service, without problems
 		w.writeBatch(t.Context(), tracker)
 		if counter.events != 2 {
 			t.Errorf("%d Events, want the problem and its resolution", counter.events)
@@ -141,7 +142,7 @@ func TestAStatusWithoutIPModeIsNotWrittenAgain(t *testing.T) {
 		tracker := newWriteTracker()
 		for version := range 2 * undelayedWrites {
 			desired := contestedService(version, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
-			desired.Snapshot.Services[0].LoadBalancer.Status.WrittenByHeadgate = true
+			desired.Snapshot.Services[0].LoadBalancer.Status.WrittenByHeadgate = true // the status has the right address, but no ipMode
 			w.Update(desired)
 			w.writeBatch(t.Context(), tracker)
 		}

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Events about failing requests are deduplicated, and limited per namespace and per host. LowPriority Events, such as those that a
-// vulnerability scanner causes, must leave room for the Events of a real outage.
+// Events about failing requests are deduplicated. Their number is limited for each namespace, and for the edge host as a whole. LowPriority
+// Events, such as those that a vulnerability scanner causes, must leave room for the Events of a real outage.
 func TestEventsAboutTrafficAreBounded(t *testing.T) {
 	// The budget is a map of the Events that were accepted in the current period. LowPriority Events may use half of a namespace's limit.
 	budget := trafficBudget{}
@@ -34,6 +34,7 @@ func TestEventsAboutTrafficAreBounded(t *testing.T) {
 	expect("a scanner", offer("shop", 1000, TrafficEvent{Cause: "ip-denied", LowPriority: true}), trafficEventsPerNamespace/2)
 	expect("an outage during the scan", offer("shop", 1, outage), 1)
 	expect("the same outage again", offer("shop", 1, outage), 0)
+	// These 20 namespaces together have more Events than the edge host's limit allows.
 	for i := range 20 {
 		offer(fmt.Sprint("team-", i), 100, outage)
 	}

@@ -16,15 +16,15 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
-// applied returns the state of a host that serves one Gateway of this generation on this virtual IP. listener is the Programmed status
-// of the Gateway's only listener.
-func applied(generation int64, vip string, listener metav1.ConditionStatus) Applied {
+// applied returns the state of a host that serves one Gateway of this generation on this virtual IP. listenerProgrammed is the status of
+// the Programmed condition of the Gateway's only listener.
+func applied(generation int64, vip string, listenerProgrammed metav1.ConditionStatus) Applied {
 	gateway := &gatewayapi.Status[gatewayv1.GatewayStatus]{
 		Meta:   &snapshot.Meta{Generation: generation},
 		Parent: &gatewayapi.Parent{OnHosts: true}, // the Gateway has no address of its own, and uses the shared virtual IP
 		Status: gatewayv1.GatewayStatus{
 			Conditions: []metav1.Condition{{Type: "Programmed", Status: metav1.ConditionTrue}},
-			Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listener}}}},
+			Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listenerProgrammed}}}},
 		},
 	}
 	return Applied{
@@ -33,9 +33,9 @@ func applied(generation int64, vip string, listener metav1.ConditionStatus) Appl
 	}
 }
 
-// The host that writes statuses has applied generation 2 of a Gateway. Whether the Gateway counts as programmed depends on the other
-// host, "b", which holds its virtual IP.
-func TestTheHolderDecides(t *testing.T) {
+// There are two hosts. The writer writes the statuses, and has applied generation 2 of a Gateway. The holder, which is named "b", holds the
+// Gateway's virtual IP. The Gateway counts as programmed only if the holder serves it too.
+func TestAGatewayIsProgrammedOnlyIfTheHolderOfItsVIPServesIt(t *testing.T) {
 	var holder Host
 	// The writer asks the holder through CallHolder. This fake calls the holder's HTTP handler directly, and returns its name and response.
 	writer := Host{CallHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
@@ -60,6 +60,7 @@ func TestTheHolderDecides(t *testing.T) {
 	} {
 		holder.Set(c.holder)
 		response := writer.Query(t.Context(), Request{Kind: "Gateway", Generation: 2})
+		// PendingReason takes WholeObject for the Gateway itself, or the index of a listener. It returns "" if that part is programmed.
 		gatewayProgrammed := response.PendingReason(WholeObject) == ""
 		if gatewayProgrammed != c.wantGatewayProgrammed {
 			t.Errorf("%+v: Gateway programmed = %v, want %v", response, gatewayProgrammed, c.wantGatewayProgrammed)

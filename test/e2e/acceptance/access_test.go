@@ -23,6 +23,7 @@ const trustLoopbackProxies = "useForwardedHeaders: true\ntrustedProxies: [127.0.
 func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
+	// whitelist-source-range is the older name of allowlist-source-range.
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	cases := map[string]struct {
 		pairs []string          // annotation names and values
@@ -82,6 +83,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		g.expectResponse("http://guarded.test/", inside, forwardedFor("10.0.0.1"))
 		g.expectResponse("http://guarded.test/", outside, forwardedFor("10.200.0.1"))
 	}
+	// whitelist-source-range is the older name of allowlist-source-range.
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	apply("/")
 	expectResponses("200 echo", "200 echo")
@@ -91,8 +93,10 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 	expectResponses("200 echo", "403")
 	apply("/", "load-balance", "much") // an invalid version cannot remove the list
 	expectResponses("200 echo", "403")
-	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true") // the path is an invalid regex
+	// The path is an invalid regex. The new deny-list rejects the first client, and the old allow-list still rejects the second.
+	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true")
 	expectResponses("403", "403")
+	// Break each of the three annotations in turn. A valid allow-list beside the broken annotation must not keep the route open.
 	for _, name := range []string{allow, white, deny} {
 		apply("/", allow, "10.0.0.0/9")
 		expectResponses("200 echo", "403")
@@ -119,7 +123,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 func TestSourceRangesOfConnections(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
+	g.echoes["rpc"] = startGRPC(t, "rpc", nil) // a cleartext gRPC backend, which g.service("rpc") then uses
 	manifests := []string{g.service("echo"), g.service("rpc")}
 	// The test client connects from loopback, so the hosts with "in" allow it, and the hosts with "out" do not.
 	for host, list := range map[string]string{"in": "127.0.0.0/8", "out": "10.0.0.0/8, ::/0"} {
@@ -139,7 +143,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 			g.expectResponse(url, want, forwardedFor("10.0.0.1"), "X-Real-IP: 10.0.0.1", "Forwarded: for=10.0.0.1")
 		}
 	}
-	g.expectResponse("http://rewrite-out.test/new/x", "404")
+	g.expectResponse("http://rewrite-out.test/new/x", "404") // the rewrite's target is not reachable directly
 	for host, want := range map[string]int{"rpc-in.test": http.StatusOK, "rpc-out.test": http.StatusForbidden} {
 		const grpcMessage = "\x00\x00\x00\x00\x05hello" // a compression flag, a 4-byte length and the payload
 		if res := g.callGRPC(host, grpcMessage); res.Expect(want) != nil {
@@ -147,7 +151,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 		}
 	}
 	for host, want := range map[string]int{"in.test": http.StatusSwitchingProtocols, "out.test": http.StatusForbidden} {
-		if status := g.postRaw(host, "Upgrade: websocket", ""); status != want {
+		if status := g.postRaw(host, "Upgrade: websocket", ""); status != want { // a request with this header and an empty body
 			t.Errorf("a WebSocket to %s: %d, want %d", host, status, want)
 		}
 	}
@@ -157,10 +161,10 @@ func TestSourceRangesOfConnections(t *testing.T) {
 func TestSourceRangesOfPaths(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
-	closed := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
+	restricted := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
 	g.apply(join(g.service("site"), g.service("admin"),
 		ingress("site", "regex.test", "/", "Prefix", "site"),
-		ingress("admin", "regex.test", "/admin(/|$)(.*)", "ImplementationSpecific", "admin", closed),
+		ingress("admin", "regex.test", "/admin(/|$)(.*)", "ImplementationSpecific", "admin", restricted),
 		ingress("site2", "prefix.test", "/", "Prefix", "site"),
 		ingress("admin2", "prefix.test", "/admin", "Prefix", "admin", annotations("whitelist-source-range", "10.0.0.0/8"))))
 	for _, host := range []string{"regex.test", "prefix.test"} {
@@ -192,7 +196,8 @@ func TestExplainSourceRanges(t *testing.T) {
 			g := startGateway(t, extra)
 			g.apply(join(g.service("echo"),
 				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
-			// For a client on loopback, the result depends on whether it is a trusted proxy.
+			// The last two cases come from 127.0.0.9. If that client is a trusted proxy, the list applies to the last address in its X-Forwarded-For
+			// header. Otherwise, the list applies to 127.0.0.9 itself.
 			wantForAllowedHeader, wantForDeniedHeader := "!127.0.0.9", "!127.0.0.9"
 			if extra == trustLoopbackProxies {
 				wantForAllowedHeader, wantForDeniedHeader = "", "!11.0.0.1"
@@ -214,6 +219,7 @@ func TestExplainSourceRanges(t *testing.T) {
 				}
 				out, _ := g.Command(args...).CombinedOutput()
 				address, refused := strings.CutPrefix(c.want, "!")
+				// The output starts with "BACKEND" if the request reaches the backend, and otherwise with the status.
 				verdict, why := "BACKEND ", ""
 				if refused {
 					verdict, why = "403 ", fmt.Sprintf("client %s is not", address)

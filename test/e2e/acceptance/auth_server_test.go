@@ -13,6 +13,8 @@ import (
 	"headgate/test/kit/seed"
 )
 
+// startAuthServer starts the fake authentication server as the endpoint of the Service with this name. start is httptest.NewServer or
+// httptest.NewTLSServer.
 func (g *gateway) startAuthServer(name string, start func(http.Handler) *httptest.Server) backendServer {
 	return g.startBackend(name, start, respondWithVerdict)
 }

@@ -20,11 +20,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway,
-// and each replaces the manifests of the previous case. An expected response such as "200 pod1" is a status and the responding pod.
-// The helper ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx annotation names and
-// values. A pod is an echo server: response.Echo holds its name and the request that it received. In a manifest, @port(NAME) stands for
-// the port of the echo server NAME, and g.expand fills it in. g.resetManifests removes all manifests, and returns nginx's reload count.
+// TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway, and each
+// replaces the manifests of the previous case. A label such as S01 only identifies a case. The cases use these helpers:
+//   - ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values.
+//   - A pod is an echo server. response.Echo holds its name and the request that it received.
+//   - g.expectResponse(url, "200 pod1") expects this status from this pod.
+//   - In a manifest, @port(NAME) stands for the port of the echo server NAME, and g.expand fills it in.
+//   - g.resetManifests removes all manifests, and returns nginx's reload count.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -110,6 +112,7 @@ func testStickyCookie(t *testing.T, g *gateway) {
 	if c.MaxAge != 0 || !c.Expires.IsZero() {
 		t.Errorf("want a session cookie, got %v", c)
 	}
+	// With three pods, new clients are spread over all of them, and each client stays with its pod.
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")),
 		g.serviceWithPods("svc", "", "pod1", "pod2", "pod3")))
 	seen := map[string]bool{}
@@ -149,7 +152,7 @@ func testCookieAttributes(t *testing.T, g *gateway) {
 }
 
 func testSecureCookie(t *testing.T, g *gateway) {
-	secure := func(url string) bool {
+	cookieIsSecure := func(url string) bool {
 		c := cookieOf(t, g.mustRequest(httpclient.Request{URL: url}))
 		if c == nil {
 			t.Fatalf("%s sets no cookie", url)
@@ -158,17 +161,17 @@ func testSecureCookie(t *testing.T, g *gateway) {
 	}
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie")),
 		g.serviceWithPods("svc", "", "pod1", "pod2")))
-	if !secure("https://h.test/") || secure("http://h.test/") {
+	if !cookieIsSecure("https://h.test/") || cookieIsSecure("http://h.test/") {
 		t.Error("a cookie must be Secure over https, and over https only")
 	}
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "true")),
 		g.serviceWithPods("svc", "", "pod1", "pod2")))
-	if !secure("http://h.test/") {
+	if !cookieIsSecure("http://h.test/") {
 		t.Error("session-cookie-secure does not hold over http")
 	}
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "false")),
 		g.serviceWithPods("svc", "", "pod1", "pod2")))
-	if secure("https://h.test/") {
+	if cookieIsSecure("https://h.test/") {
 		t.Error("session-cookie-secure false does not hold over https")
 	}
 }
@@ -192,6 +195,7 @@ func testPersistentSession(t *testing.T, g *gateway) {
 
 func testUpstreamHashBy(t *testing.T, g *gateway) {
 	pods := g.serviceWithPods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")
+	// reached requests a URL several times, and returns the names of the pods that have responded.
 	reached := func(url string, times int) map[string]bool {
 		seen := map[string]bool{}
 		for range times {
@@ -216,6 +220,7 @@ func testUpstreamHashBy(t *testing.T, g *gateway) {
 	if seen := reached("http://h.test/same", 100); len(seen) != 1 {
 		t.Errorf("100 requests for one URI reached %v", seen)
 	}
+	// With a subset, one key leads to a fixed group of three pods.
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(
 		"upstream-hash-by", "$request_uri", "upstream-hash-by-subset", "true", "upstream-hash-by-subset-size", "3")), pods))
 	if seen := reached("http://h.test/same", 100); len(seen) != 3 {
@@ -270,6 +275,7 @@ func testBodySizeLimit(t *testing.T, g *gateway) {
 		ingress("small", "small.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k")),
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("proxy-body-size", "8m")),
 		ingress("streamed", "streamed.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "proxy-request-buffering", "off")),
+		// These two hosts have a filter and error pages. The limit must apply with those features too.
 		ingress("filtered", "filtered.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "enable-cors", "true")),
 		ingress("paged", "paged.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "custom-http-errors", "404")),
 		ingress("free", "free.test", "/", "Prefix", "echo", annotations("proxy-body-size", "0")),
@@ -357,6 +363,7 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 	}
 	g.expectResponse("http://bad.test/", "503")
 	problems := g.problemsOf("bad")
+	// The message lists the supported variables, such as $service_name.
 	if len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
 		t.Errorf("unexpected problems for an unsupported variable: %+v", problems)
 	}
@@ -377,14 +384,14 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 // uploadTimeout is far beyond what the largest body needs.
 const uploadTimeout = 20 * time.Second
 
-// upload posts a body of the given size and returns the status. It uses a raw connection and reads while it writes,
-// because nginx may respond with 413 and close before the body is sent, which net/http would report as an error.
+// upload posts a body of the given size and returns the status.
 func (g *gateway) upload(host string, bytes int) int {
 	g.t.Helper()
 	return g.postRaw(host, fmt.Sprintf("Content-Length: %d", bytes), strings.Repeat("x", bytes))
 }
 
-// postRaw posts a raw body with one extra header, such as Content-Length, and returns the status.
+// postRaw posts a raw body with one extra header, such as Content-Length, and returns the status. It reads the response while it writes the
+// body. nginx may respond with 413 and close the connection before the body is sent, which net/http would report as an error.
 func (g *gateway) postRaw(host, header, body string) int {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", g.HTTP)
@@ -436,12 +443,14 @@ func startClosingBackend(t *testing.T) string {
 func testRetries(t *testing.T, g *gateway) {
 	// Disable ejection and the retry budget, so that any request can hit the bad pod and be retried.
 	const noEjection = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
+	// applyWithBadPod gives the Service the healthy pod1, and a second endpoint at the address bad.
 	applyWithBadPod := func(bad string, more ...string) {
 		host, port, _ := net.SplitHostPort(bad)
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.serviceWithPods("svc", noEjection, "pod1"),
 			endpointSlice("svc-bad", "svc",
 				fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
 	}
+	// statuses sends 20 requests, and counts their statuses.
 	statuses := func(method string) map[int]int {
 		counted := map[int]int{}
 		for range 20 {
@@ -462,9 +471,11 @@ func testRetries(t *testing.T, g *gateway) {
 			t.Errorf("%s: besides %v there are %v", what, want, got)
 		}
 	}
+	// Nothing listens at this address. A request that was never sent can be retried with any method.
 	applyWithBadPod(product.FreeAddress(t))
 	expectStatuses("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
 	expectStatuses("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
+	// This pod may have processed the request, so a POST is retried only with non_idempotent.
 	closingBackend := startClosingBackend(t)
 	applyWithBadPod(closingBackend)
 	expectStatuses("GET, a pod that hangs up", statuses(http.MethodGet), http.StatusOK)
@@ -504,8 +515,8 @@ func testServiceAlgorithms(t *testing.T, g *gateway) {
 func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
+	// Generate the certificate with tlsSecret. decode then extracts the certificate or the key from that Secret's manifest.
 	secret := tlsSecret(g.t, "unused", host, host)
-	// decode extracts one value from the Secret's manifest.
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")
 		text, err := base64.StdEncoding.DecodeString(rest[:strings.IndexAny(rest, ",}")])
@@ -523,7 +534,7 @@ func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 
 func testBackendTLSVerification(t *testing.T, g *gateway) {
 	address, ca := g.startTLSBackend("pod1", "svc.default.svc")
-	_, otherCA := g.startTLSBackend("other", "svc.default.svc")
+	_, otherCA := g.startTLSBackend("other", "svc.default.svc") // is started only to get a CA that does not match pod1
 	host, port, _ := net.SplitHostPort(address)
 	service := join("apiVersion: v1\nkind: Service\nmetadata: {name: svc, annotations: {headgate.io/eject: \"off\"}}\n"+
 		"spec: {ports: [{name: web, port: 80}]}\n",
@@ -531,6 +542,7 @@ func testBackendTLSVerification(t *testing.T, g *gateway) {
 	secret := func(ca string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: peers}\ntype: Opaque\ndata: {ca.crt: %s}\n", ca)
 	}
+	// applyAndExpect applies the Ingress with this Secret and further annotations, and checks the response.
 	applyAndExpect := func(want, secret string, more ...string) {
 		t.Helper()
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)),

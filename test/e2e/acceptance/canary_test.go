@@ -8,7 +8,7 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// awaitProblem waits for a problem of an Ingress.
+// awaitProblem waits until an Ingress has a problem with this reason, whose message contains text.
 func (g *gateway) awaitProblem(ingress, reason, text string) {
 	g.t.Helper()
 	g.await(ingress+" has the problem "+reason+": "+text, func() bool {
@@ -76,8 +76,11 @@ func TestCanaries(t *testing.T) {
 		for _, c := range [][]string{
 			{"a", "new", "X-Try: always"}, {"a", "main", "X-Try: never"}, {"a", "main", "X-Try: other"}, {"a", "main"},
 			{"a", "new", "X-Try: other", "Cookie: x=1; Try=always"}, {"a", "main", "X-Try: never", "Cookie: Try=always"},
+			// With canary-by-header-value, only that value counts. "always" and the pattern are then ignored.
 			{"b", "new", "X: DoCanary"}, {"b", "main", "X: always"}, {"b", "main", "X: never"},
+			// The pattern is case-sensitive. A request that does not match it goes to the second canary, which has the weight 100.
 			{"c", "new", "X: beta"}, {"c", "next", "X: bee"}, {"c", "next", "X: Beta"},
+			// "never" in the header or the cookie overrides the weight 100.
 			{"d", "new"}, {"d", "main", "X: never"}, {"d", "main", "Cookie: c=never"},
 		} {
 			host, wantBackend, requestHeaders := c[0], c[1], c[2:]
@@ -110,6 +113,7 @@ func TestCanaries(t *testing.T) {
 		})
 	})
 	g.subtest("K06 a canary that cannot be used costs only itself", func(*testing.T) {
+		// The canary of "alone" has no main Ingress. The others have a Service without endpoints, a missing Service, and an invalid regex.
 		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),
 			mainIngress("a"), canaryIngress("a", "empty", "canary-weight", "100"), mainIngress("b"),
 			canaryIngress("b", "missing", "canary-weight", "100"),
@@ -150,6 +154,7 @@ func TestCanaries(t *testing.T) {
 			if again := fetchSessionCookie("new", onCanary); again != "" {
 				t.Errorf("the canary does not recognise its cookie and sets %s", again)
 			}
+			// With "legacy", the canary has no affinity. It sets no cookie, and its old cookie leads to a new session on the main backend.
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-by-header", "X", "affinity-canary-behavior", "legacy")))
 			if fetchSessionCookie("new", "X: always") != "" || fetchSessionCookie("main", onCanary) == "" {
 				t.Error("with legacy, only the main backend must begin sessions")

@@ -22,7 +22,7 @@ import (
 // issueCertificate creates a certificate that can also sign others, and appends its issuer's chain.
 // With a nil issuer, it creates a root CA.
 func issueCertificate(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
-	c := product.Issue(t, issuer, name)
+	c := product.Issue(t, issuer, name) // without hostnames, Issue creates a CA certificate
 	if issuer != nil {
 		c.Certificate = append(c.Certificate, issuer.Certificate...)
 	}
@@ -78,7 +78,7 @@ func (g *gateway) requestOverTLS(options tlsClient, target string, want ...int) 
 	g.t.Helper()
 	client := g.HTTPClient()
 	if options.http2 {
-		client.Protocol = httpclient.Negotiated
+		client.Protocol = httpclient.Negotiated // offers HTTP/2 in the handshake
 	}
 	client.TLS = &tls.Config{
 		InsecureSkipVerify: true, ServerName: options.sni, MaxVersion: options.version, CipherSuites: options.ciphers,

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// tlsIngress returns an Ingress with TLS that routes host to the Service echo. pairs holds annotation names and values.
+// tlsIngress returns an Ingress with TLS that routes host to the Service echo. pairs holds annotation names and values. The Ingress is
+// named after its host, and has the default certificate.
 func tlsIngress(host string, pairs ...string) string {
 	return ingress(strings.ReplaceAll(host, "*", "any"), host, "/", "Prefix", "echo", tlsSection("", host),
 		created("2020-01-01T00:00:00Z"), annotations(pairs...))
@@ -25,7 +26,8 @@ func verifyingIngress(host string, pairs ...string) string {
 }
 
 // This test covers mutual TLS through the auth-tls-* annotations. Each host has another configuration.
-// The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA.
+// The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA. A
+// client without an acceptable certificate normally gets 400.
 //
 // issueCertificate(t, issuer, commonName) creates a certificate, or a root CA if issuer is nil. The last argument of caSecret is a
 // certificate to revoke, or nil. g.requestOverTLS(client, target, statuses...) checks that the response has one of the given statuses.
@@ -46,6 +48,7 @@ func TestClientCertificates(t *testing.T) {
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
 		verifyingIngress("pass.test", "auth-tls-pass-certificate-to-upstream", "true", "ssl-redirect", "false"),
+		// pass.test also has a canary that takes all its requests.
 		canaryIngress("pass", "new", "canary-weight", "100"), g.service("new"),
 		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"),
 		verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
@@ -87,7 +90,7 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("other hosts ask for no certificate", func(t *testing.T) {
 		for _, host := range []string{"open.test", "off.test", "own.wild.test", "a.b.wild.test"} {
-			if g.requestOverTLS(good, host, 200, 404).certificateRequested {
+			if g.requestOverTLS(good, host, 200, 404).certificateRequested { // a.b.wild.test gets 404, because a wildcard covers only one label
 				t.Errorf("%s asks", host)
 			}
 		}
@@ -104,7 +107,7 @@ func TestClientCertificates(t *testing.T) {
 		} {
 			h := g.requestOverTLS(c.client, c.host, 200).Echo.Header
 			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
-			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":")
+			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":") // drops the reason after "FAILED:"
 			got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|")
 			if got != c.want || err != nil {
 				t.Errorf("%s: the backend got %q (%v), want %q", c.host, got, err, c.want)
@@ -133,7 +136,8 @@ func TestClientCertificates(t *testing.T) {
 			g.expectResponse("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
 		}
 	})
-	// The SNI name differs from the Host header, which gives 421 Misdirected Request. For an IP address, the client sends no SNI at all.
+	// If the SNI name differs from the Host header, the request gets 421 Misdirected Request. For an IP address, the client sends no SNI at
+	// all, and gets 400.
 	g.subtest("a connection to another name", func(*testing.T) {
 		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
 			for _, http2 := range []bool{false, true} {
@@ -143,6 +147,8 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.subtest("variables show only a certificate that the route has checked", func(t *testing.T) {
+		// Both hosts redirect to "/$ssl_client_verify". The connection is made for checked.test, which verifies the certificate. A request for
+		// variables.test on such a connection must not see that result.
 		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
 			to := g.requestOverTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
 			if strings.Contains(to, "SUCCESS") != want {
@@ -150,6 +156,7 @@ func TestClientCertificates(t *testing.T) {
 			}
 		}
 	})
+	// The stranger's certificate is valid on other.test. A session from there must not admit the client to on.test.
 	g.subtest("a session of another host, TLS 1.3", func(t *testing.T) {
 		for _, sni := range []string{"on.test", "127.0.0.1"} {
 			sessions := &crossHostSessionCache{}
@@ -197,8 +204,8 @@ func TestClientCertificates(t *testing.T) {
 	})
 }
 
-// startTLS12Session starts a TLS 1.2 session, and returns a function that tries to resume it for a request.
-// It runs openssl, because Go's client cannot resume by session ID.
+// startTLS12Session starts a TLS 1.2 session with host. It returns a function that tries to resume that session for a request, and returns
+// the output of openssl. It has to run openssl, because Go's client cannot resume by session ID.
 func (g *gateway) startTLS12Session(certificate *tls.Certificate, host string) func(host, sniFlag string) string {
 	g.t.Helper()
 	dir := g.t.TempDir()
@@ -235,9 +242,11 @@ func TestCiphersOfOneHost(t *testing.T) {
 		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM),
 		tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
-	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
+	// headgate needs some time to find out which cipher lists nginx rejects. Even during that time, a request must not get 200.
+	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503)
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
+	// The client prefers GCM. Only server.test both prefers CBC and enforces its own order.
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
 		if got := g.requestOverTLS(offering(gcm, cbc), host, 200).Must(g.t).TLS.CipherSuite; got != want {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))

@@ -25,7 +25,7 @@ func TestClientLimits(t *testing.T) {
 	g.apply(join(g.service("echo"),
 		echoIngress("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), echoIngress("b", "limit-rpm", "1"),
 		echoIngress("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
-	// Send 60 concurrent requests, and check how many are allowed.
+	// expectAllowed sends 60 concurrent requests from this client IP, and checks how many are allowed.
 	expectAllowed := func(host, client string, want int64) {
 		t.Helper()
 		var allowed atomic.Int64
@@ -42,23 +42,26 @@ func TestClientLimits(t *testing.T) {
 			})
 		}
 		clients.Wait()
+		// The limit of one request per minute allows one more request for each minute that the requests have taken.
 		if refilled := int64(time.Since(began).Minutes()); allowed.Load() < want || allowed.Load() > want+refilled {
 			t.Errorf("%s admitted %d requests of %s, want %d", host, allowed.Load(), client, want)
 		}
 	}
-	expectAllowed("a.test", "10.0.0.1", 31)
+	expectAllowed("a.test", "10.0.0.1", 31) // one request and a burst of 30
 	expectAllowed("a.test", "2001:db8::1", 31)
 	expectAllowed("a.test", "10.9.0.1", 60) // exempt through limit-allowlist
-	expectAllowed("b.test", "10.0.0.1", 6)
+	expectAllowed("b.test", "10.0.0.1", 6)  // one request and the default burst of 5
 	// Failed logins count too, so 429 must appear. Once the limit recovers, the response is 401 again.
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} {
 		g.await(http.StatusText(status), func() bool { return g.mustRequest(httpclient.Request{URL: "http://login.test"}).Status == status })
 	}
 }
 
-// limit-connections caps a client's concurrent requests. The request headers control the backend:
-// "Raw" gives its whole response, with "|" for CRLF, and is used here for one that breaks off. "Verdict: hang" makes it never respond,
-// and signedIn ("Verdict: 200") makes it respond normally. The fake authentication server has these abilities, so it is the backend.
+// limit-connections caps a client's concurrent requests. The test uses the fake authentication server as its backend, because request
+// headers control that server:
+//   - "Raw" gives its whole response, with "|" for CRLF. Here that is a response that breaks off.
+//   - "Verdict: hang" makes it never respond.
+//   - signedIn, which is "Verdict: 200", makes it respond normally.
 func TestLimitConnections(t *testing.T) {
 	t.Parallel()
 	const limit = 8
@@ -68,13 +71,15 @@ func TestLimitConnections(t *testing.T) {
 	for range 2 * limit { // failed requests must release their slots too
 		g.expectResponse("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
 	}
+	// Fill all slots with hanging requests. conn is the connection of the latest one.
 	var conn net.Conn
 	before := backend.Count()
 	for i := range int64(limit) {
 		const slow = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
 		conn = g.keepOpen(slow)
 		g.await("a slow request", func() bool {
-			// A slot is released just after the response is sent, so another worker may still reject this request. If so, send it again.
+			// The proxy releases a slot just after it has sent the response, so a failed request from above may still hold one. If this request gets
+			// any response, it was rejected for that reason. Then send it again.
 			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
 				conn = g.keepOpen(slow)
@@ -103,20 +108,20 @@ func (g *gateway) keepOpen(text string) net.Conn {
 	return conn
 }
 
-// limit-rate throttles a response after its first MiB. At 1 KiB per second, one MiB takes 17 minutes, so the result does not depend on
-// timing.
+// limit-rate throttles a response to 1 KiB per second, after the first 1024 KiB (limit-rate-after). The second MiB would take 17 minutes,
+// so the result does not depend on timing.
 func TestLimitRate(t *testing.T) {
 	t.Parallel()
-	const half = 1 << 20
+	const oneMiB = 1 << 20
 	g := startGateway(t, "")
 	// Replace the fake server's own handler with one that sends 2 MiB.
 	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
-		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*half)) }))
+		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*oneMiB)) }))
 	})
 	g.apply(join(g.service("echo"), echoIngress("h", "limit-rate", "1", "limit-rate-after", "1024", "proxy-buffering", "on")))
 	conn := g.keepOpen("GET / HTTP/1.0\r\nHost: h.test\r\n\r\n")
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	if n, err := io.CopyN(io.Discard, conn, half); err != nil {
+	if n, err := io.CopyN(io.Discard, conn, oneMiB); err != nil {
 		t.Fatalf("%d bytes before the limit: %v", n, err)
 	}
 	_ = conn.SetDeadline(time.Now().Add(time.Second))

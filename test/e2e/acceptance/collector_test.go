@@ -53,6 +53,7 @@ func (c *collector) spans(path string) []collectedSpan {
 		if json.Unmarshal([]byte(line), &s) != nil {
 			break // it is still being written
 		}
+		// Only the span of a request has a path. Its child spans follow it in the output.
 		if s.Attributes["url.path"] == path {
 			requestSpanID = s.ID
 		}
@@ -64,9 +65,11 @@ func (c *collector) spans(path string) []collectedSpan {
 	return list
 }
 
-// awaitSpans waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ",
-// with " !<error.type>" after a failed span. It then checks that the child spans lie within the first span, in order and without overlap.
-// For example, "a, b !502" stands for the request's span a, with a child span b that failed with the error type 502.
+// awaitSpans waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ", with
+// " !<error.type>" after a failed span. For example, "a, b !502" stands for the request's span a, with a child span b that failed with the
+// error type 502.
+//
+// It then checks that the child spans lie within the request's span, in order and without overlap.
 func (c *collector) awaitSpans(g *gateway, path string, anyOf ...string) []collectedSpan {
 	g.t.Helper()
 	var list []collectedSpan

@@ -35,6 +35,7 @@ func TestComponentsThatCannotStartAreReportedAndRetried(t *testing.T) {
 acme: {email: ops@example.com, ca: "https://%s/directory", caFile: %q}`, g.Metrics, remote, product.FreeAddress(t), g.Path("ca.pem")))
 	g.Start()
 
+	// Settle waits until the configuration is in effect, and returns the daemon's status.
 	if got, want := failedComponents(g.Settle(t)), []string{"metrics", "remote-metrics", "acme"}; !slices.Equal(got, want) {
 		t.Fatalf("failed components %q, want %q", got, want)
 	}
@@ -45,6 +46,7 @@ acme: {email: ops@example.com, ca: "https://%s/directory", caFile: %q}`, g.Metri
 		}
 	}
 
+	// Remove the causes: free both ports, and write a CA certificate.
 	for _, listener := range occupied {
 		product.Must(t, listener.Close())
 	}
@@ -57,6 +59,7 @@ acme: {email: ops@example.com, ca: "https://%s/directory", caFile: %q}`, g.Metri
 	}
 }
 
+// The address 192.0.2.77 does not belong to this host, so the remote metrics endpoint cannot listen on it.
 func TestAnotherHostsMetricsAddressDoesNotStopTheDaemon(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, `metrics: {listen: "", remote: {listen: "192.0.2.77:9793", allow: [192.0.2.0/24]}}`)

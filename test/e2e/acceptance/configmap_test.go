@@ -25,11 +25,14 @@ import (
 // startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first,
 // but must exist, because a new gateway serves nothing without it.
 //
-// In this file, "200 echo" is an expected status and backend. Request headers control the backend "auth":
-// "Verdict: 200" sets its status (401 by default), and "Reply: Name: value" adds a response header.
-// In a response, Header holds the headers that the client got, and Echo.Header those that the backend "echo" got.
-// echoIngress(name, annotation, value, ...) routes <name>.test to that backend, and ingress takes a name, host, path, path type and
-// Service. g.applyAuth applies manifests together with the Services of both backends. An Ingress named "own" overrides the ConfigMap.
+// The tests in this file also use these helpers:
+//   - echoIngress(name, annotation, value, ...) routes <name>.test to the backend "echo". ingress takes a name, host, path,
+//     path type and Service. The Ingresses named "own" have annotations that override the ConfigMap.
+//   - g.applyAuth applies manifests together with the Services of the backends "echo" and "auth".
+//   - g.expectResponse(url, "200 echo", headers...) expects this status and backend. In the response, Header holds the headers
+//     that the client got, and Echo.Header holds those that the backend "echo" got.
+//   - Request headers control the backend "auth". "Verdict: 200" sets its status (401 by default), and "Reply: Name: value"
+//     adds a response header.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
 	t.Helper()
 	files := map[string]string{"nginx.yaml": entries{}.asConfigMap("nginx")}
@@ -100,20 +103,22 @@ func TestConfigMapRestrictions(t *testing.T) {
 			g.expectResponse("https://unknown.test/", "403", header)
 		}
 		g.expectResponse(own, "403", from+"192.0.2.7")
+		// These headers only resemble the blocked ones. A quoted user agent must match as a whole, and "~" is case-sensitive.
 		g.expectResponse(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
 		g.expectContains(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
-		reloads := fmt.Sprint(g.Status(g.t).Reloads)
+		reloadsBefore := fmt.Sprint(g.Status(g.t).Reloads)
 		// The new block-cidrs applies. The new pattern is invalid in PCRE, so the previous block-user-agents stays in effect.
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"})
 		g.expectResponse(plain, "200 echo", from+"192.0.2.7")
 		g.expectResponse(plain, "403", from+"192.0.2.8")
 		g.expectResponse(plain, "403", "User-Agent: badbot")
-		if now := fmt.Sprint(g.Status(g.t).Reloads); now != reloads {
-			t.Errorf("reloads went from %s to %s", reloads, now)
+		if now := fmt.Sprint(g.Status(g.t).Reloads); now != reloadsBefore {
+			t.Errorf("reloads went from %s to %s", reloadsBefore, now)
 		}
 	})
 	g.subtest("lists outlast a wrong value and a deletion", func(*testing.T) {
+		// The snippet "allow all" of wide.test cannot lift the ConfigMap's allow-list, but the annotation of own.test replaces that list.
 		expectListsApply := func() {
 			g.expectResponse(plain, "200 echo", from+"10.0.0.1")
 			g.expectResponse(plain, "403", from+"10.0.0.2")
@@ -125,7 +130,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		expectListsApply()
 		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/33", "denylist-source-range": "x"})
 		expectListsApply()
-		g.Write("nginx.yaml", entries{}.asConfigMap("other"))
+		g.Write("nginx.yaml", entries{}.asConfigMap("other")) // deletes the ConfigMap "nginx", by replacing it with another
 		g.await("the deletion", func() bool { return strings.Contains(g.keyProblem(""), "no longer exists") })
 		expectListsApply()
 	})
@@ -136,6 +141,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.expectHeaderValues(g.mustRequest(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
 	})
 	g.subtest("A10 global-auth", func(t *testing.T) {
+		// An invalid URL fails closed, except on own.test, which opts out of the global authentication.
 		g.setConfigMap(entries{"global-auth-url": "no url"})
 		g.expectResponse(plain, "503")
 		g.expectResponse(own, "200 echo", from+"192.0.2.1")
@@ -145,6 +151,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		})
 		g.expectResponse(plain, "401")
 		g.expectResponse(plain+"noauth", "200 echo")
+		// The backend gets X-User from the authentication server. The client's look-alike X_User must be removed.
 		g.expectHeaderValues(g.expectResponse(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
 			entries{"X-User": "ann", "X_User": ""})
 		if asked := auth.Last(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
@@ -183,27 +190,29 @@ func TestConfigMapClientAddress(t *testing.T) {
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
 	forwardingHeaders := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
-	forwarded := func(client, port, scheme string) entries {
-		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": port, "X-Forwarded-Proto": scheme}
+	// forwarded returns the X-Forwarded headers that the backend must receive.
+	forwarded := func(client, httpPort, scheme string) entries {
+		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": httpPort, "X-Forwarded-Proto": scheme}
 	}
-	_, port, _ := net.SplitHostPort(g.HTTP)
+	_, httpPort, _ := net.SplitHostPort(g.HTTP)
 
 	g.subtest("H04 proxy-protocol", func(*testing.T) {
 		g.setConfigMap(entries{"use-proxy-protocol": "true"})
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"1234\r\n", forwardingHeaders...), forwarded("192.168.0.1", "1234", "http"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n"), forwarded("192.168.0.1", "443", "https"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTPS, v2), forwarded("192.168.0.2", "8443", "https"))
-		// a balancer's health check
-		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", port, "http"))
+		// A load balancer sends PROXY UNKNOWN with its health checks. The connection's own addresses count then.
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", httpPort, "http"))
 		g.expectContains(g.Output("explain", "http://plain.test/"), "default/echo")
 	})
 	// The test connects from 127.0.0.1, which is outside the trusted range, so both kinds of headers are ignored.
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
-	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", port, "http"))
+	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", httpPort, "http"))
+	// Without the PROXY protocol, the client IP comes from X-Forwarded-For, and then from the header that forwarded-for-header names.
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.1, 127.0.0.1", "443", "https"))
 	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
-	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.2", port, "http"))
+	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.2", httpPort, "http"))
 }
 
 func TestConfigMapHeaders(t *testing.T) {
@@ -215,6 +224,7 @@ func TestConfigMapHeaders(t *testing.T) {
 	token := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
 	g.expectResponse("http://plain.test/", "400", token)
 	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
+	// The ConfigMap "out" holds headers for the responses, and the ConfigMap "in" holds headers for the requests to the backend.
 	g.setConfigMap(entries{
 		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
 		"proxy-set-headers": "default/in",
@@ -222,19 +232,20 @@ func TestConfigMapHeaders(t *testing.T) {
 		"proxy-add-original-uri-header": "true", "generate-request-id": "false",
 	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.asConfigMap("out"),
 		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.asConfigMap("in"))
-	for name, frames := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
-		a := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1",
+	for name, wantFrameOptions := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
+		// Api_Key may pass. The other two names with underscores are removed, because a backend could mistake them for trusted headers.
+		response := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1",
 			"Remote_User: bob", "X-Drop: 1")
-		g.expectHeaderValues(a.Echo.Header, entries{
+		g.expectHeaderValues(response.Echo.Header, entries{
 			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
 			"X-Forwarded-Proto": "https", "X-Original-URI": "/a?b", "X-Request-ID": "",
 		})
-		g.expectHeaderValues(a.Header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
+		g.expectHeaderValues(response.Header, entries{"X-Frame-Options": wantFrameOptions, "X_Host": name + ".test$", "Server": ""})
 	}
 	g.expectHeaderValues(g.expectResponse("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
 		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
-	g.expectResponse("http://plain.test/", "400", token+token)
+	g.expectResponse("http://plain.test/", "400", token+token) // 24 KiB is too large even for the new buffers
 }
 
 func TestConfigMapCompression(t *testing.T) {
@@ -252,7 +263,8 @@ func TestConfigMapCompression(t *testing.T) {
 	})
 	g.expectHeaderValues(g.expectResponse("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header,
 		entries{"Content-Encoding": ""})
-	// Go's client adds Accept-Encoding: gzip and decompresses the response, so the missing Content-Length shows the compression.
+	// The backend echoes the long path, which makes its JSON longer than 1k. Go's client adds Accept-Encoding: gzip and decompresses the
+	// response, so only the missing Content-Length shows the compression.
 	g.expectHeaderValues(g.expectResponse("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
 		"Vary": "Accept-Encoding", "Content-Length": "",
 	})
@@ -286,6 +298,7 @@ func TestConfigMapTLS(t *testing.T) {
 	g.expectContains(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
 	g.expectContains(g.Output("check"), "ssl-ciphers: the proxy does not accept it")
 	g.expectContains(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
+	// ssl-reject-handshake rejects a client that names an unknown host, or no host.
 	g.expectContains(suite("unknown.test"), "remote error")
 	g.expectContains(suite(""), "remote error")
 	g.expectResponse("http://www.a.test/", "301")
@@ -306,6 +319,7 @@ func TestConfigMapDefaults(t *testing.T) {
 	}
 	g.setConfigMap(data)
 	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
+	// post sends a body of 2000 bytes, and returns the status.
 	post := func(host string) string {
 		return fmt.Sprint(g.mustRequest(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
 			Body: strings.Repeat("a", 2000)}).Status)
@@ -324,11 +338,13 @@ func TestConfigMapDefaults(t *testing.T) {
 		g.expectContains(g.Output("render"), "proxy_buffer_size 64k;")
 		g.expectContains(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
 		g.expectContains(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
+		// Compare the running configuration with a folder that has another ConfigMap. Its value "soon" is invalid.
 		other := t.TempDir()
 		product.Replace(t, filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.asConfigMap("nginx"))
 		g.expectContains(g.Output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
 	})
 	g.subtest("the file wins, even with a default", func(t *testing.T) {
+		// headgate.yaml overrides the ConfigMap's limit of 1k, although 1MiB is the default value. The other keys, such as app-root, still apply.
 		product.Replace(t, g.Config, product.Read(t, g.Config)+"maxBodySize: 1MiB\n")
 		g.expectContains(g.Output("reload"), "maxBodySize")
 		g.setConfigMap(data)
@@ -354,12 +370,14 @@ func TestConfigMapAccessLog(t *testing.T) {
 	var lines []string
 	g.await("the line", func() bool {
 		text, _ := os.ReadFile(file)
+		// Keep only the complete lines in the new format.
 		lines = slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool { return !strings.HasSuffix(l, "}") })
 		return len(lines) > 0
 	})
 	if len(lines) != 1 || !json.Valid([]byte(lines[0])) {
 		t.Errorf("logged: %q", lines)
 	}
+	// The log never shows the Authorization header, so "token" is "-".
 	g.expectContains(lines[0], `{"uri": "/shop/a?b", "agent": "\"x\"", "token": "-", "odd": "'; }", "route": "default a echo 80 /shop"`)
 }
 
@@ -406,11 +424,12 @@ func TestConfigMapDirectives(t *testing.T) {
 	}
 	g.setConfigMap(data)
 	g.expectContains(g.NginxConf(), directives...)
-	// Header names with dots now pass, except for one that a backend could mistake for the gateway's X-Real-IP.
+	// With ignore-invalid-headers: false, header names with dots pass, except for one that a backend could mistake for X-Real-IP.
 	g.expectHeaderValues(g.expectResponse("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header,
 		entries{"A.B": "1", "X.Real.IP": ""})
 }
 
+// An IngressClass can have its own ConfigMap. This one makes ModSecurity block attacks, instead of only detecting them.
 func TestConfigMapOfAClassTurnsBlockingOn(t *testing.T) {
 	t.Parallel()
 	needDebianModule(t, "ModSecurity")

@@ -18,14 +18,15 @@ import (
 // coreCases returns the test cases for basic Ingress behaviour. They run one after another against one gateway, and each replaces the
 // manifests of the previous case, so leftover state would make them fail.
 //
-// ingress() takes a name, host, path, path type and Service. g.service("a") starts an echo backend named a,
-// and the expected response "200 a" means status 200 from that backend. A response's field Echo is the request that the backend got.
-// Further helpers write parts of the manifests:
-//   - annotations(name, value, ...) and tlsSection(secretName, hosts...) are extra arguments for ingress(). So is any line of YAML,
-//     which goes into the spec if it starts with "spec:", and into the metadata otherwise.
-//   - tlsSecret(t, secretName, commonName, hosts...) is a Secret with a new certificate. The tests recognize it by its common name.
-//   - endpointSlice(name, service, endpoint(backend, conditions)) points a Service at an echo backend.
-//   - g.expand replaces placeholders such as @port(a) with the values of the echo backend a.
+// A label such as P01 only identifies a case. The cases use these helpers from other files:
+//   - ingress(name, host, path, pathType, service, extras...) returns an Ingress for port 80 of the Service.
+//   - The extras are annotations(name, value, ...), tlsSection(secretName, hosts...), created(timestamp), or any line of YAML.
+//     A line that starts with "spec:" goes into the spec, and other lines go into the metadata.
+//   - g.service("a") starts an echo backend named a, and returns the manifests of its Service.
+//   - tlsSecret(t, secretName, commonName, hosts...) returns a Secret with a new certificate.
+//   - g.apply(join(manifests...)) replaces all manifests, and waits until they are in effect.
+//   - g.expectResponse(url, "200 a", headers...) expects status 200 from the backend a. The response's field Echo is the
+//     request that the backend received.
 func coreCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"P01 a prefix matches whole path elements":                 testPrefixMatchesWholeSegments,
@@ -122,9 +123,10 @@ func testOlderIngressWins(_ *testing.T, g *gateway) {
 	g.expectResponse("http://h.test/x", "200 b")
 }
 
+// If two Ingresses have the same creation time, the one whose name sorts later wins.
 func testNameBreaksAgeTie(_ *testing.T, g *gateway) {
-	at := created("2020-01-01T00:00:00Z")
-	g.apply(join(ingress("a", "h.test", "/", "Prefix", "a", at), ingress("b", "h.test", "/", "Prefix", "b", at),
+	sameTime := created("2020-01-01T00:00:00Z")
+	g.apply(join(ingress("a", "h.test", "/", "Prefix", "a", sameTime), ingress("b", "h.test", "/", "Prefix", "b", sameTime),
 		g.service("a"), g.service("b")))
 	g.expectResponse("http://h.test/", "200 b")
 }
@@ -149,6 +151,7 @@ func testUnknownHost(_ *testing.T, g *gateway) {
 	}
 }
 
+// A rule without a host serves only the hosts that no other Ingress names. So it does not serve the remaining paths of h.test.
 func testRuleWithoutHost(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("any", "", "/", "Prefix", "any"), ingress("one", "h.test", "/only", "Prefix", "one"),
 		g.service("any"), g.service("one")))
@@ -164,6 +167,7 @@ func testDefaultBackend(_ *testing.T, g *gateway) {
 	g.expectResponse("http://h.test/api", "200 api")
 	g.expectResponse("http://h.test/other", "200 x")
 	g.expectResponse("http://stranger.test/", "404")
+	// If an Ingress has no rules at all, its default backend serves every host.
 	g.apply(join(`
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -187,13 +191,14 @@ func testHTTPSRedirects(t *testing.T, g *gateway) {
 	}
 	expectRedirect("http://tls.test/", "https://tls.test")
 	expectRedirect("http://tls.test/a/b?c=d", "https://tls.test/a/b?c=d")
-	expectRedirect("http://tls.test/a/", "https://tls.test/a")
+	expectRedirect("http://tls.test/a/", "https://tls.test/a") // the redirect drops a trailing slash
 	expectRedirect("http://tls.test:80/b", "https://tls.test/b")
 	expectRedirect("http://force.test/", "https://force.test")
 	expectRedirect("http://force.test/x", "https://force.test/x")
 	g.expectResponse("https://tls.test/", "200 echo")
 	g.expectResponse("http://off.test/", "200 echo")
 	g.expectResponse("http://plain.test/", "200 echo")
+	// ACME challenges are never redirected.
 	g.expectResponse("http://force.test/.well-known/acme-challenge/x", "200 echo")
 	g.expectResponse("http://tls.test/.well-known/acme-challenge/x", "200 echo")
 	// X-Forwarded-Proto from an untrusted client does not prevent the redirect.
@@ -225,6 +230,7 @@ spec: {ports: [{name: web, port: 80}]}
 }
 
 func testExternalName(t *testing.T, g *gateway) {
+	// g.expand replaces "@port(ext)" with the port of the echo backend ext.
 	service := func(target string) string {
 		return g.expand(fmt.Sprintf(`
 ---
@@ -234,7 +240,7 @@ metadata: {name: ext}
 spec: {type: ExternalName, externalName: %s, ports: [{name: web, port: @port(ext)}]}
 `, target))
 	}
-	// name.test refers to the Service's port by name, and numb.test by number. "@port(ext)" is the port of the backend ext.
+	// name.test refers to the Service's port by name, and numb.test by number. gone.test has a Service whose name never resolves.
 	byName := strings.ReplaceAll(ingress("ext-name", "name.test", "/", "Prefix", "ext"), "{number: 80}", "{name: web}")
 	byNumber := strings.ReplaceAll(ingress("ext-numb", "numb.test", "/", "Prefix", "ext"), "{number: 80}", g.expand("{number: @port(ext)}"))
 	rules := join(byName, byNumber, ingress("gone", "gone.test", "/", "Prefix", "gone"), `
@@ -243,7 +249,7 @@ kind: Service
 metadata: {name: gone}
 spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 `)
-	g.dns.records.Store(&map[string]string{"one.example.": "127.0.0.1"})
+	g.dns.records.Store(&map[string]string{"one.example.": "127.0.0.1"}) // g.dns is the mock DNS server that the gateway uses
 	awaitServed := func(host string) {
 		t.Helper()
 		g.await(host+" through ExternalName", func() bool {
@@ -272,12 +278,13 @@ kind: Service
 metadata: {name: svc}
 spec: {ports: [{name: web, port: 80}]}
 `
-	one := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
-	two := endpointSlice("s2", "svc", g.expand(endpoint("pod2", "")))
-	before := g.resetManifests()
-	g.apply(join(rules, service, one))
+	// Each EndpointSlice points the Service svc at one echo backend. g.expand fills in that backend's address and port.
+	slice1 := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
+	slice2 := endpointSlice("s2", "svc", g.expand(endpoint("pod2", "")))
+	reloadsBefore := g.resetManifests()
+	g.apply(join(rules, service, slice1))
 	g.expectResponse("http://h.test/", "200 pod1")
-	g.apply(join(rules, service, one, two))
+	g.apply(join(rules, service, slice1, slice2))
 	seen := map[string]int{}
 	for range 20 {
 		seen[g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
@@ -287,10 +294,10 @@ spec: {ports: [{name: web, port: 80}]}
 	}
 	g.apply(join(rules, service))
 	g.expectResponse("http://h.test/", "503")
-	g.apply(join(rules, service, two))
+	g.apply(join(rules, service, slice2))
 	g.expectResponse("http://h.test/", "200 pod2")
-	if after := g.reloadCount(); after != before {
-		t.Errorf("endpoint changes caused %v reloads, want none", after-before)
+	if after := g.reloadCount(); after != reloadsBefore {
+		t.Errorf("endpoint changes caused %v reloads, want none", after-reloadsBefore)
 	}
 }
 
@@ -416,7 +423,8 @@ func testCertificatesBySNI(t *testing.T, g *gateway) {
 		ingress("mismatch", "mismatch.test", "/", "Prefix", "echo", tlsSection("one", "mismatch.test")),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		g.service("echo"), tlsSecret(t, "wild", "wild", "*.foo.com"))
-	before := g.resetManifests()
+	reloadsBefore := g.resetManifests()
+	// The test recognizes a certificate by its common name, which is the third argument of tlsSecret.
 	expectCertificate := func(host, want string) {
 		t.Helper()
 		if response := g.expectResponse("https://"+host+"/", "200 echo"); response.CommonName() != want {
@@ -426,6 +434,7 @@ func testCertificatesBySNI(t *testing.T, g *gateway) {
 	g.apply(join(rules, tlsSecret(t, "one", "first", "one.test")))
 	expectCertificate("one.test", "first")
 	expectCertificate("a.foo.com", "wild")
+	// These hosts have no usable certificate: the Secret is missing, is for another host, or is not named at all.
 	for _, host := range []string{"missing.test", "mismatch.test", "plain.test"} {
 		expectCertificate(host, "headgate default certificate")
 	}
@@ -433,8 +442,8 @@ func testCertificatesBySNI(t *testing.T, g *gateway) {
 	expectCertificate("one.test", "second")
 	g.apply(rules)
 	expectCertificate("one.test", "headgate default certificate")
-	if after := g.reloadCount(); after != before {
-		t.Errorf("certificates caused %v reloads, want none", after-before)
+	if after := g.reloadCount(); after != reloadsBefore {
+		t.Errorf("certificates caused %v reloads, want none", after-reloadsBefore)
 	}
 }
 
@@ -444,6 +453,7 @@ func testBrokenSecretKeepsCertificate(t *testing.T, g *gateway) {
 	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "good" {
 		t.Fatalf("certificate %q", response.CommonName())
 	}
+	// Break the Secret. Both values are "garbage" in base64.
 	g.apply(join(rules, `
 apiVersion: v1
 kind: Secret
@@ -454,7 +464,7 @@ data: {tls.crt: Z2FyYmFnZQ==, tls.key: Z2FyYmFnZQ==}
 	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "good" {
 		t.Errorf("a broken update of the Secret left %q, want the last good certificate", response.CommonName())
 	}
-	g.apply(rules)
+	g.apply(rules) // deletes the Secret
 	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "headgate default certificate" {
 		t.Errorf("a deleted Secret left %q", response.CommonName())
 	}
@@ -478,12 +488,12 @@ func testIngressClassSelection(_ *testing.T, g *gateway) {
 	class := func(controller string) string {
 		return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: theirs}\nspec: {controller: " + controller + "}\n"
 	}
-	none := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
+	withoutClass := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
 	rules := join(
 		ingress("byclass", "byclass.test", "/", "Prefix", "echo", "spec:ingressClassName: theirs"),
 		ingress("byannotation", "byannotation.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: nginx}"),
 		ingress("other", "other.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: traefik}"),
-		none, g.service("echo"))
+		withoutClass, g.service("echo"))
 	g.apply(join(rules, class("k8s.io/ingress-nginx")))
 	g.expectResponse("http://byclass.test/", "200 echo")
 	g.expectResponse("http://byannotation.test/", "200 echo")
@@ -495,12 +505,13 @@ func testIngressClassSelection(_ *testing.T, g *gateway) {
 	g.expectResponse("http://byclass.test/", "200 echo")
 }
 
+// With watchIngressWithoutClass, the gateway serves an Ingress that names no class. It still ignores the class of ingress-nginx.
 func TestClassless(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "watchIngressWithoutClass: true\n")
-	none := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
+	withoutClass := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
 	nginx := ingress("nginx", "nginx.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: nginx}")
-	g.apply(join(none, nginx, g.service("echo")))
+	g.apply(join(withoutClass, nginx, g.service("echo")))
 	g.expectResponse("http://none.test/", "200 echo")
 	g.expectResponse("http://nginx.test/", "404")
 }
@@ -510,6 +521,7 @@ func testInvalidIngressIsIsolated(_ *testing.T, g *gateway) {
 	good := join(ingress("good", "good.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(join(good,
 		ingress("badvalue", "badvalue.test", "/", "Prefix", "echo", annotations("use-regex", "perhaps")),
+		// These three values are invalid too, but they only fall back to the defaults, so the Ingress is still served.
 		ingress("defaulted", "defaulted.test", "/", "Prefix", "echo",
 			annotations("proxy-body-size", "50MB", "proxy-connect-timeout", "86400", "rewrite-target", "")),
 		ingress("badregex", "badregex.test", "/a(b", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
@@ -529,6 +541,7 @@ func testInvalidIngressIsIsolated(_ *testing.T, g *gateway) {
 			g.t.Errorf("%s has the problems %+v, want %+v", name, problems, want)
 		}
 	}
+	// An edit breaks the regular expression of a valid Ingress. The version with the path /x must stay in service.
 	g.apply(join(good, ingress("was-good", "was.test", "/x", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
 	g.expectResponse("http://was.test/x", "200 echo")
 	g.apply(join(good, ingress("was-good", "was.test", "/x(", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
@@ -567,12 +580,13 @@ func testRegexPaths(_ *testing.T, g *gateway) {
 }
 
 // testKubernetesPathExamples runs the examples under "Path types" in the Kubernetes documentation of Ingress.
-// paths is a space-separated list of rules, and wantRule is the rule that must match ("" for the default backend).
+// In each row, paths is a space-separated list with the path of each rule. wantRule is the path of the rule that must match the request, or
+// "" for the default backend.
 func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 	type line struct {
 		pathType, paths, requestPath, wantRule string
 	}
-	for i, l := range []line{
+	for i, row := range []line{
 		{"Prefix", "/", "/any/path", "/"},
 		{"Exact", "/foo", "/foo", "/foo"},
 		{"Exact", "/foo", "/bar", ""},
@@ -592,13 +606,16 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 		{"Prefix", "/ /aaa /aaa/bbb", "/aaa/bbb", "/aaa/bbb"},
 		{"Prefix", "/ /aaa /aaa/bbb", "/ccc", "/"},
 		{"Prefix", "/aaa", "/ccc", ""},
-		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"}, // the Exact rule must win; it comes second, so serviceByPath keeps its Service
+		// This row has a Prefix rule and then an Exact rule for the same path, and the Exact rule must win. The loop below stores the Exact
+		// rule's Service last, so that is the Service in serviceByPath["/foo"].
+		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"},
 	} {
+		// Each rule gets its own Ingress and Service, so the name of the responding backend shows which rule has matched.
 		manifests := g.service("fallback")
 		serviceByPath := map[string]string{"": "fallback"}
-		for j, path := range strings.Fields(l.paths) {
-			pathType, service := l.pathType, fmt.Sprintf("p%d", j)
-			if l.pathType == "Exact+Prefix" {
+		for j, path := range strings.Fields(row.paths) {
+			pathType, service := row.pathType, fmt.Sprintf("p%d", j)
+			if row.pathType == "Exact+Prefix" {
 				pathType = []string{"Prefix", "Exact"}[j]
 			}
 			serviceByPath[path] = service
@@ -606,7 +623,7 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 				"spec:defaultBackend: {service: {name: fallback, port: {number: 80}}}"))
 		}
 		g.apply(manifests)
-		g.expectResponse("http://h.test"+l.requestPath, "200 "+serviceByPath[l.wantRule])
+		g.expectResponse("http://h.test"+row.requestPath, "200 "+serviceByPath[row.wantRule])
 	}
 }
 
@@ -617,7 +634,8 @@ func testKubernetesHostExamples(_ *testing.T, g *gateway) {
 	g.expectResponse("http://foo.com/", "404")
 }
 
-// An endpoint without conditions ("silent") counts as ready. A terminating endpoint is used only if no endpoint is ready.
+// An endpoint without conditions counts as ready; here that is the backend "silent". A terminating endpoint is used only if no endpoint is
+// ready.
 func testEndpointConditions(_ *testing.T, g *gateway) {
 	rules := join(ingress("one", "h.test", "/", "Prefix", "svc"), `
 apiVersion: v1

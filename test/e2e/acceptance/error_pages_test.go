@@ -11,8 +11,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// respondWithPathStatus responds with the status in the path, such as /404.
-// It closes the connection for /broken, and never responds to /silent.
+// respondWithPathStatus responds with the status in the path, such as /404. It never responds to /silent. For any other path, such as
+// /broken, it closes the connection.
 func respondWithPathStatus(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/silent" {
 		<-r.Context().Done()
@@ -37,7 +37,8 @@ func TestErrorPages(t *testing.T) {
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
-	// Limit both Services to five concurrent requests. If error pages leaked a slot, the loop below would get a 503.
+	// limited gives a Service a limit of five concurrent requests. If each error page leaked a slot, the loop of 12 requests below would get a
+	// 503. It also turns ejection off, because the test makes the Service fail on purpose.
 	limited := func(service string) string {
 		return strings.Replace(service, "metadata: {", `metadata: {annotations: {headgate.io/max-requests: "5", headgate.io/eject: "off"}, `, 1)
 	}
@@ -71,7 +72,8 @@ func TestErrorPages(t *testing.T) {
 		g.expectHeaderPairs(response.Echo.Header, "X-Code", code)
 	}
 	for url, want := range map[string]struct{ response, xCode string }{
-		"own.test/broken":  {response: "200 pages", xCode: "502"}, // the 502 comes from nginx, so it needs no interception
+		// This site does not intercept the application's errors, but this 502 comes from nginx itself.
+		"own.test/broken":  {response: "200 pages", xCode: "502"},
 		"slow.test/silent": {response: "200 pages", xCode: "504"},
 		"shop.test/broken": {response: "502"}, // 502 is not in this site's custom-http-errors
 		"global.test/404":  {response: "200 global", xCode: "404"},
@@ -100,8 +102,9 @@ func TestErrorPages(t *testing.T) {
 	// Give the Service "empty" an endpoint, and remove the global error Service.
 	g.apply(join(objects, endpointSlice("empty-1", "empty", endpoint("echo", ""))))
 	g.expectHeaderPairs(g.expectResponse("http://empty.test/", "200 echo").Echo.Header, "X-Code", "")
+	// Without the error Service, the client gets the gateway's own 404 page.
 	if response := g.expectResponse("http://global.test/404", "404"); response.Body == "from the app" {
-		t.Error("without a Service for pages, the error of the peer gets through")
+		t.Error("without a Service for error pages, the application's own error page gets through")
 	}
 }
 
@@ -131,6 +134,7 @@ func TestErrorPagesAfterBodies(t *testing.T) {
 			curl := exec.CommandContext(t.Context(), "curl", "-sSk", "--noproxy", "*", "--max-time", "60", version, "--data-binary", "@-",
 				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.HTTPS+"/500")
 			curl.Stdin = strings.NewReader(strings.Repeat("x", c.size))
+			// The echo backend "pages" prints the request headers that it has received as JSON.
 			if out, err := curl.CombinedOutput(); !strings.Contains(string(out), `"X-Code":["`+c.code+`"]`) {
 				t.Errorf("%s %+v: %v\n%s", version, c, err, out)
 			}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	authURL  = "http://auth.default.svc.cluster.local/check"
-	signedIn = "Verdict: 200"
+	authURL  = "http://auth.default.svc.cluster.local/check" // leads to the fake authentication server
+	signedIn = "Verdict: 200"                                // the request header that makes that server allow a request
 )
 
 // These cases cover external authentication with auth-url. Request headers control the fake authentication server:
@@ -30,7 +30,7 @@ const (
 //   - expectAuthCalls(server, n, request) expects the status 200 after exactly n calls to the authentication server.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
-	// The published address lets a DNS name point at the gateway itself. Nothing connects to it.
+	// The gateway takes the published address for its own, which testAuthProducts needs. Nothing connects to that address.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
 		"A05 sign-in and cookies": testAuthSignIn,
 		"A06 headers":             testAuthResponseHeaders,
@@ -67,7 +67,7 @@ func testAuthSignIn(g *gateway, _ backendServer) {
 			"WWW-Authenticate", `Negotiate | NTLM | Basic realm="a"`)
 	}
 	if got := g.expectResponse("http://always.test/", "200 echo", signedIn, cookieA).Header.Values("Set-Cookie"); len(got) != 2 {
-		g.t.Errorf("cookies %q, want that of the server and the sticky one", got)
+		g.t.Errorf("cookies %q, want the authentication server's cookie and the affinity cookie", got)
 	}
 }
 
@@ -142,6 +142,7 @@ func testAuthLongValues(g *gateway, server backendServer) {
 // A cached decision ends when the Ingress is edited, and when its duration expires.
 func testAuthCacheExpiry(g *gateway, server backendServer) {
 	signedInRequest := httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}
+	// In each round, the edit must cause one new call. The second round leaves a decision that expires after one second.
 	for _, duration := range []string{"200 1h", "200 1s"} {
 		g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-cache-key", "$http_verdict", "auth-cache-duration", duration))
 		g.expectAuthCalls(server, 1, signedInRequest)
@@ -192,7 +193,7 @@ func testAuthCache(g *gateway, server backendServer) {
 		ingress("other", "*.cache.test", "/other", "Prefix", "echo", annotations(pairs...)))
 	const url = "http://a.cache.test/"
 	signedInHeaders := []string{"A: xy", signedIn, "Reply: User: ann", "User: forged"}
-	g.expectResponse(url, "401", "A: xy")
+	g.expectResponse(url, "401", "A: xy") // is not cached, so the next request with this key causes a call
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: signedInHeaders})
 	before := server.Count()
 	for i := range 20 {
@@ -218,7 +219,8 @@ func testAuthCache(g *gateway, server backendServer) {
 	}
 }
 
-// Each of the two nginx workers reuses one connection to the authentication server, unless auth-keepalive is 0.
+// Each of the two nginx workers reuses one connection to the authentication server, unless auth-keepalive is 0. A request's field Remote
+// identifies its connection, and Close says whether it has "Connection: close".
 func testAuthConnectionReuse(g *gateway, server backendServer) {
 	second := g.startAuthServer("second", httptest.NewServer)
 	g.applyAuth(echoIngress("kept", "auth-url", authURL), echoIngress("closed", "auth-url", authURL, "auth-keepalive", "0"))
@@ -248,9 +250,10 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 // In the manifest, "@port(secure)" stands for the port of the test server "secure".
 func testAuthServerByDNSName(g *gateway, _ backendServer) {
 	secure := g.startAuthServer("secure", httptest.NewTLSServer)
-	g.dns.records.Store(&map[string]string{"sso.test.": "127.0.0.1"})
+	g.dns.records.Store(&map[string]string{"sso.test.": "127.0.0.1"}) // the fake DNS server knows sso.test, but not claimed.test
 	g.applyAuth(echoIngress("h", "auth-url", "https://sso.test:@port(secure)/check"), echoIngress("sso"),
 		echoIngress("unknown", "auth-url", "http://claimed.test/"), echoIngress("claimed"))
+	// The response is 401 as soon as the gateway has resolved the name.
 	g.await("the name", func() bool {
 		return g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Status == http.StatusUnauthorized
 	})
@@ -266,7 +269,8 @@ func testAuthServerByDNSName(g *gateway, _ backendServer) {
 
 // testAuthProducts uses the annotations that oauth2-proxy, Authelia, authentik and Vouch document for ingress-nginx.
 func testAuthProducts(g *gateway, server backendServer) {
-	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"}) // the gateway's own published address
+	// login.test resolves to the gateway's own published address, so the Ingress "login" serves the calls to it.
+	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"})
 	g.applyAuth(
 		echoIngress("oauth2", "auth-url", "https://$host/oauth2/auth", "auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri",
 			"auth-response-headers", "X-Auth-Request-User,Authorization"),
@@ -284,9 +288,12 @@ func testAuthProducts(g *gateway, server backendServer) {
 			"auth-snippet", "# for the redirect\nauth_request_set $auth_resp_jwt $upstream_http_x_vouch_jwt;\n"+
 				"auth_request_set $auth_resp_err $upstream_http_x_vouch_err;\n"),
 		ingress("login", "login.test", "/", "Prefix", "auth"))
+	// The response is a redirect to the sign-in page as soon as the gateway has resolved login.test.
 	g.await("the name", func() bool {
 		return g.mustRequest(httpclient.Request{URL: "https://vouch.test/"}).Status == http.StatusFound
 	})
+	// For each product, authPath is the path that the authentication server must get, userHeader is the header in which it names the user, and
+	// location is the expected redirect to the sign-in page.
 	for host, c := range map[string]struct{ authPath, userHeader, location string }{
 		"oauth2.test":   {"/oauth2/auth", "X-Auth-Request-User", "https://oauth2.test/oauth2/start?rd=%2Fa"},
 		"authelia.test": {"/api/authz/auth-request", "Remote-User", "https://login.test?rm=GET&rd=https://authelia.test%2Fa"},
@@ -306,6 +313,7 @@ func testAuthProducts(g *gateway, server backendServer) {
 	}
 }
 
+// The Ingresses have both auth-url and basic authentication. all.test requires both, and any.test requires one of them.
 func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 	ingressWithBothMethods := func(satisfy string) string {
 		return echoIngress(satisfy, "auth-url", authURL, "auth-type", "basic", "auth-secret", "users", "satisfy", satisfy)
@@ -354,13 +362,14 @@ func testAuthWithFilters(g *gateway, server backendServer) {
 	if response.Status != http.StatusNoContent {
 		g.t.Errorf("preflight: %+v", response)
 	}
-	// a 200 from the error page's Service must not count as a successful login
+	// A rejected request gets its error page from the Service "errors". That Service's 200 must not count as a successful login.
 	for _, verdict := range []string{"401", "403", "500"} {
 		response := g.mustRequest(httpclient.Request{URL: "http://pages.test/", Header: []string{"Verdict: " + verdict}})
 		if response.Echo.Name != "errors" {
 			g.t.Errorf("verdict %s: %+v", verdict, response)
 		}
 	}
+	// The alias is protected too. The ConfigMap "extra" overwrites Group, adds Seen and removes Cookie.
 	g.expectResponse("http://alias.test/", "401", "Group: forged", "Cookie: a=1")
 	g.expectHeaderPairs(server.Last().Header, "Group", "admin", "Seen", "GET", "Cookie", "")
 	// The route fails closed if its ConfigMap of extra headers does not exist.

@@ -41,7 +41,7 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 		g.expectResponse("http://loop.test/", "508")
 	})
 	t.Run("known", func(t *testing.T) {
-		g := startGateway(t, "publish: {addresses: [127.0.0.1]}\n")
+		g := startGateway(t, "publish: {addresses: [127.0.0.1]}\n") // tells the gateway that this address is its own
 		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.loopingService("back"),
 			ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
 		g.expectResponse("http://loop.test/", "503")
@@ -57,6 +57,7 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 func TestSilentGRPCStream(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "clientBodyTimeout: 1s\n")
+	// Start a gRPC backend that echoes a stream of messages.
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &http.Server{
@@ -86,6 +87,7 @@ func TestSilentGRPCStream(t *testing.T) {
 			port)),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"), g.service("echo")))
 
+	// Open a stream. Whatever the test writes to requestWriter becomes a further message of the request.
 	client := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2, Timeout: 30 * time.Second}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -110,6 +112,7 @@ func TestSilentGRPCStream(t *testing.T) {
 	if uploadResponse, _ := io.ReadAll(conn); len(uploadResponse) > 0 && !strings.HasPrefix(string(uploadResponse), "HTTP/1.1 408 ") {
 		t.Errorf("a client that pauses in an upload gets %q", uploadResponse)
 	}
+	// The idle stream must still work.
 	if _, err := io.WriteString(requestWriter, "two"); err != nil {
 		t.Fatal(err)
 	}

@@ -13,13 +13,15 @@ import (
 
 // realWorldCases returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
 // users have run into. The cases share one gateway. Cases that need other settings are separate tests.
-// An expected response such as "200 site" is a status and the name of the backend that responded.
+// A label such as F01 only identifies a case. An expected response such as "200 site" is a status and the name of the backend that
+// responded.
 //
-// response.Echo is the request as that backend received it. These helpers return manifests, which g.apply installs in place of the old:
+// response.Echo is the request as that backend received it. g.apply replaces all manifests, and these helpers return manifests:
 //   - g.service(name) is a Service with an echo backend of that name.
 //   - ingress(name, host, path, pathType, service, fields...) is an Ingress. annotations takes pairs of ingress-nginx names and values.
 //   - tlsSection(secret, hosts...) is its spec.tls, where the Secret "" means the default certificate.
 //   - tlsSecret(t, name, commonName, hosts...) is a Secret with a new certificate.
+//   - inNamespace(namespace, manifests) puts manifests into a namespace other than "default".
 func realWorldCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"F01 a regular expression opens no closed path":  testProtectedRegexPath,
@@ -86,6 +88,7 @@ func testUnreachableClusterIP(t *testing.T, g *gateway) {
 	service := g.expand(
 		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n",
 			host, port))
+	// The EndpointSlice points to the echo backend gitlab. The Ingress names the Service's port "web" instead of port 80.
 	g.apply(join(service, endpointSlice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
 		strings.ReplaceAll(
 			ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
@@ -101,6 +104,7 @@ func testUnreachableClusterIP(t *testing.T, g *gateway) {
 
 // A rewrite must preserve percent-encoding. For example, RabbitMQ's default virtual host "/" appears in paths as "%2F".
 func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
+	// regex returns an Ingress for <name>.test that rewrites the path to target. more holds further annotation names and values.
 	regex := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "mq", annotations(append(more, "rewrite-target", target)...))
 	}
@@ -112,7 +116,7 @@ func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 		"mq.test/mq/%2F/x?a=%2F":                   "/%2F/x?a=%2F",
 		"mq.test/mq/a%3Bb/%C3%A4%20%3F%25":         "/a%3Bb/%C3%A4%20%3F%25",
 		"mq.test/mq/a%20b":                         "/a%20b",
-		"mq.test/mq/a%2F..%2Fb":                    "/b",
+		"mq.test/mq/a%2F..%2Fb":                    "/b", // nginx resolves the ".." before the rewrite
 		"mq.test/mq/a:b@c":                         "/a:b@c",
 		"sized.test/mq/api/queues/%2F/x":           "/api/queues/%2F/x",
 		"query.test/mq/a%2Fb?c=d":                  "/v1/a%2Fb?from=a%2Fb&c=d",
@@ -127,6 +131,7 @@ func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 
 // A rewrite-target that is an absolute URL causes a redirect.
 func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
+	// rule returns an Ingress for <name>.test that rewrites the path to target. more holds further annotation names and values.
 	rule := func(name, path, target string, more ...string) string {
 		// The Service "nobody" does not exist, because a redirect needs no backend.
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
@@ -138,6 +143,7 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 		rule("tls", "/(.*)", "https://new.test/$1", "force-ssl-redirect", "true"),
 		rule("guarded", "/(.*)", "https://new.test/$1", "allowlist-source-range", "10.0.0.0/8"),
 		rule("bad", "/old(/|$)(.*)", "https://$1.test/"), ingress("site", "bad.test", "/", "Prefix", "site")))
+	// Each URL must be redirected to its value. An encoded CR or LF must stay encoded, so that it cannot inject a header.
 	for url, want := range map[string]string{
 		"http://old.test/x": "https://new.test/x", "https://old.test/x?y=z": "https://new.test/x?y=z", "http://old.test/": "https://new.test/",
 		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
@@ -177,6 +183,8 @@ func TestExplainRewrites(t *testing.T) {
 	}
 }
 
+// upstream-vhost sets the Host header for the backend. As in nginx, $host is the request's host in lower case and without a port, and
+// $http_host is the Host header as the client sent it.
 func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
 	rule := func(name, host, vhost string) string {
 		return ingress(name, host, "/", "Prefix", "echo", annotations("upstream-vhost", vhost))
@@ -193,7 +201,7 @@ func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
 	}
 }
 
-// The chart of Argo CD proposes ssl-passthrough, and names a Secret that does not exist.
+// The Helm chart of Argo CD proposes ssl-passthrough, and names a Secret that does not exist. That must not count as a problem.
 func testArgoCDPassthrough(t *testing.T, g *gateway) {
 	address, _ := g.startTLSBackend("argocd", "argocd.test")
 	host, port, _ := net.SplitHostPort(address)
@@ -218,6 +226,7 @@ endpoints: [{addresses: [%s]}]
 		return err == nil && response.Echo.Name == "argocd" && len(g.problemsOf("argocd")) == 0
 	})
 	g.expectResponse("http://argocd.test/", "308")
+	// A connection for another name is not passed through, so a request for argocd.test on that connection must get 421.
 	if response := g.mustRequest(httpclient.Request{URL: "https://argocd.test/",
 		TLS: httpclient.SNI("other.test")}); response.Status != http.StatusMisdirectedRequest {
 		t.Errorf("over a connection for another name: %d", response.Status)
@@ -237,6 +246,7 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 			ingress("new", "shared.test", "/new", "Prefix", "echo", created("2021-01-01T00:00:00Z"), tlsSection("", "shared.test"))),
 		inNamespace("other", g.service("echo")),
 		g.service("echo")))
+	// None of these responses may have the gateway's HSTS header.
 	for url, want := range map[string]string{
 		"https://plain.test/": "200 echo", "https://nobody.test/": "404", "https://shared.test/": "200 echo",
 		"http://shared.test/": "200 echo", "http://shared.test/new": "308",
@@ -250,6 +260,7 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 	if response.Status != 400 || response.Header.Get(header) != "" {
 		t.Errorf("an answer of nginx itself: %d, %s %q", response.Status, header, response.Header.Get(header))
 	}
+	// A host with TLS has the header in all its responses, even in a 404.
 	for url, want := range map[string]string{"https://tls.test/app": "200 echo", "https://tls.test/": "404"} {
 		if response := g.expectResponse(url, want); response.Header.Get(header) != "max-age=31536000; includeSubDomains" {
 			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
@@ -325,6 +336,7 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 		inNamespace("other", ingress("api", "h.test", "/api/(.*)", "Prefix", "other", created("2021-01-01T00:00:00Z"),
 			annotations("rewrite-target", "/$1"), tlsSection("", "h.test"))),
 		inNamespace("other", g.service("other")), g.service("site"), g.service("shop")))
+	// The older paths keep their case-sensitive prefix matching, and stay on HTTP. Only the newer path /api redirects to HTTPS.
 	g.expectResponse("http://h.test/", "200 site")
 	g.expectResponse("http://h.test/Shop/x", "200 shop")
 	g.expectResponse("http://h.test/shop", "200 site")

@@ -15,7 +15,7 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	_, port, _ := net.SplitHostPort(g.HTTP)
-	// metadata is the object's name, optionally followed by further fields, as in "office, annotations: {…}".
+	// object returns a Gateway API object. metadata is its name, optionally followed by further fields, as in "office, annotations: {…}".
 	object := func(kind, metadata, spec string) string {
 		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, metadata, spec)
 	}
@@ -26,6 +26,7 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	manifests := []string{
 		g.service("web"), object("GatewayClass", "ours", "controllerName: headgate.io/ingress"),
 		object("Gateway", "edge", "gatewayClassName: ours, listeners: [{name: http, protocol: HTTP, hostname: routes.test, port: "+port+"}]"),
+		// The route "admin" is the target of a policy of Envoy Gateway. The route "office" has an annotation of ingress-nginx.
 		route("public", "/"), route("admin", "/admin"),
 		route("office, annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: 198.51.100.0/24}", "/office"),
 		"{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {name: office-only}, spec: {authorization: " +
@@ -33,7 +34,8 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: admin}]}}\n",
 	}
 	want := map[string]int{"routes.test/": 200, "routes.test/admin": 500, "routes.test/office": 500}
-	// One access control annotation for each Ingress. "own" is headgate's annotation, but it names a policy that does not exist.
+	// Add one Ingress for each access control annotation. "nic" is the NGINX Ingress Controller. "own" has headgate's own annotation, which
+	// names a policy that does not exist.
 	accessAnnotations := map[string]string{
 		"own": "headgate.io/policies", "kong": "konghq.com/plugins", "traefik": "traefik.ingress.kubernetes.io/router.middlewares",
 		"nic": "nginx.org/policies",

@@ -35,6 +35,7 @@ func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, req
 // signedIn makes the authentication server allow the request.
 func TestAccessControlIgnoresForgedForwardingHeaders(t *testing.T) {
 	t.Parallel()
+	// With globalAuth, every Ingress uses the authentication server at authURL, unless it sets enable-global-auth to false.
 	runAuthCases(t, trustLoopbackProxies+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, backendServer){
 		"the server":               testAuthServerGetsRoutedHost,
 		"the backend":              testForwardedHostCannotNameProtectedHost,
@@ -70,7 +71,7 @@ func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
 		g.expectNoForgedValues(authServer.Last())
 		g.expectHeaderPairs(authServer.Last().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
 	}
-	// The gateway also normalizes the host: "H.test." becomes "h.test".
+	// Without signedIn, the request is redirected to the login page. The gateway also normalizes the host: "H.test." becomes "h.test".
 	g.expectHeaderPairs(g.expectResponse("http://H.test./a", "302", withForgedHeaders()...).Header,
 		"Location", "https://h.test/start?rd=http://h.test%2Fa")
 	g.expectHeaderPairs(authServer.Last().Header, "X-Original-URL", "http://h.test/a", "X-Host", "h.test")
@@ -79,6 +80,8 @@ func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
 // X-Forwarded-Host normally replaces the Host that the backend receives. It must not do so if it names a protected host (admin.test),
 // because the request has not passed that host's access control. An unprotected or unknown host (www.test, cdn.test) is passed on.
 func testForwardedHostCannotNameProtectedHost(g *gateway, _ backendServer) {
+	// admin.test is protected by globalAuth. The requests go to five other hosts, which differ in how they are proxied: h and copied have
+	// globalAuth too, while ban, open and tuned opt out of it. copied and ban have a snippet, and tuned has its own proxy settings.
 	g.applyAuth(echoIngress("h"), echoIngress("admin"), echoIngress("copied", locationSnippet, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		echoIngress("ban", "enable-global-auth", "false", locationSnippet, "if ($http_host = admin.test) { return 403; }"),
 		echoIngress("open", "enable-global-auth", "false"), echoIngress("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
@@ -163,10 +166,11 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	g.expectResponse("http://path.test/report", "200 echo", signedIn, "Cookie: sess_0=good")
 	g.expectResponse("http://path.test/report", "401")
 
-	// A decision also covers other paths only if the key names a credential and omits $request_uri, as on cookie.test.
+	// A cached decision covers other paths only if the key names a credential and omits $request_uri. That is true only on cookie.test.
 	for host, callsForOtherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
 		url := "http://" + host + "/a"
 		withSession := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
+		// The first request fills the cache. The second differs only in a harmless header, and the third has another path.
 		g.expectAuthCalls(authServer, 1, httpclient.Request{URL: url, Header: withSession()})
 		g.expectAuthCalls(authServer, 0, httpclient.Request{URL: url, Header: withSession("Accept: text/css")})
 		g.expectAuthCalls(authServer, callsForOtherPath, httpclient.Request{URL: url + "b", Header: withSession()})
@@ -187,8 +191,8 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 // denies or limits requests by such a header must still work, but no snippet may copy the value to the backend.
 func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 	t.Parallel()
-	// The client is not a trusted proxy in either configuration. Its X-Forwarded-User satisfies an allow rule only in the first
-	// configuration, which has no trusted proxies at all.
+	// The client is not a trusted proxy in either configuration. Each value is the response of an allow snippet to a request with
+	// X-Forwarded-User. The header satisfies the snippet only in the first configuration, which has no trusted proxies at all.
 	for config, wantWithUserHeader := range map[string]string{
 		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
 	} {
@@ -198,7 +202,7 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 			forwardedUserHeader = "X-Forwarded-User: ann"
 			denyIfHeaderSet     = `if ($http_cf_connecting_ip != "") { return 403; }`
 		)
-		// Both maps hold snippets by the name of their Ingress.
+		// Both maps hold snippets by the name of their Ingress. Each deny snippet rejects the requests that have clientIPHeader.
 		denySnippets := map[string]string{
 			"tunnel": denyIfHeaderSet,
 			"set":    `set $a ""; if ($http_cf_connecting_ip ~ "^(203)") { set $a $1; } if ($a = 203) { return 403; }`,
@@ -206,6 +210,7 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 			"deny":   `if ($http_cf_connecting_ip) { deny all; }`,
 			"break":  `if ($http_cf_connecting_ip = "") { break; } return 403;`,
 		}
+		// Each allow snippet rejects the requests that do not have forwardedUserHeader.
 		allowSnippets := map[string]string{
 			"only":      `if ($http_x_forwarded_user = "") { return 403; }`,
 			"only-set":  `set $a 1; if ($http_x_forwarded_user != ann) { set $a 0; } if ($a = 0) { return 403; }`,
@@ -236,8 +241,10 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 		// The denial also works after a rewrite: /to/behind becomes /behind, whose Ingress has the snippet.
 		g.expectResponse("http://moved.test/to/behind", "200 echo")
 		g.expectResponse("http://moved.test/to/behind", "403", clientIPHeader)
+		// The rate limit of one request per minute counts by the removed header.
 		g.expectResponse("http://limit.test/", "200 echo", clientIPHeader)
 		g.expectResponse("http://limit.test/", "429", clientIPHeader)
+		// The snippet of copies.test tries four ways to pass the header's value to the backend. None of them may work.
 		g.expectHeaderPairs(g.expectResponse("http://copies.test/", "200 echo", forwardedUserHeader).Echo.Header,
 			"X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
 		g.awaitProblem("tunnel", "DoubtfulInput", "clients can forge")

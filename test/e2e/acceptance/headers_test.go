@@ -13,6 +13,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// configMapOf returns a ConfigMap. name is pasted into the YAML of the metadata, so "shared, namespace: edge" also sets a namespace.
 func configMapOf(name, data string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%s}\n", name, data)
 }
@@ -23,7 +24,7 @@ func (g *gateway) serviceWithHandler(name string, serve func(net.Listener, http.
 	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
 	g.parentTest.Cleanup(func() { _ = listener.Close() })
-	g.echoes[name] = &backend.Backend{Name: name, Address: listener.Addr().String()}
+	g.echoes[name] = &backend.Backend{Name: name, Address: listener.Addr().String()} // makes g.service use this backend
 	return g.service(name)
 }
 
@@ -42,8 +43,9 @@ func TestCORS(t *testing.T) {
 		annotatedIngress("list", enableCORS, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com",
 			"cors-allow-credentials", "false",
 			"cors-allow-methods", "GET", "cors-allow-headers", "X-A", "cors-expose-headers", "*, X-B", "cors-max-age", "0"),
-		annotatedIngress("wrong", enableCORS, "true", origins, "https://a.com/"),
+		annotatedIngress("wrong", enableCORS, "true", origins, "https://a.com/"), // an origin must not end with a slash
 		annotatedIngress("closed", enableCORS, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
+		// The arguments of ingress are the name, the host, the path, the path type and the Service.
 		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(enableCORS, "true")),
 	))
 	for _, c := range []struct {
@@ -93,6 +95,7 @@ func TestCORS(t *testing.T) {
 			accessControl+"Allow-Origin", "")
 	}
 	g.expectOneProblem("wrong", "InvalidAnnotation", "is not an origin")
+	// `headgate explain` must say that the gateway answers a preflight itself, and that a GET request goes to the backend.
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
 		out, err := g.Command("explain", "--method", method, "http://any.test/").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
@@ -107,12 +110,14 @@ func TestHeaderAnnotations(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
 	objects := join(g.service("echo"),
+		// The backend "app" responds with cookies and redirects that name its internal host, so the gateway has to rewrite them.
 		g.serviceWithHandler("app", http.Serve, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header()["Set-Cookie"] = []string{"path=/; Path=/a; domain=.App.internal", "b=2; Domain=other.internal"}
 			w.Header().Set("Location", "http://app.internal/login")
 			w.Header().Set("Refresh", "5; url=http://app.internal/next")
 			w.WriteHeader(http.StatusFound)
 		}),
+		// The FastCGI backend "php" returns two of its parameters in the header X-Params.
 		g.serviceWithHandler("php", fcgi.Serve, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("X-Params", fcgi.ProcessEnv(r)["SCRIPT_FILENAME"]+" "+fcgi.ProcessEnv(r)["ODD"])
 		}),
@@ -120,6 +125,7 @@ func TestHeaderAnnotations(t *testing.T) {
 			annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
 		annotatedIngress("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
 		ingress("custom", "custom.test", "/", "Prefix", "echo", annotations("custom-headers", "default/headers"), tlsSection("", "custom.test")),
+		// The header Server is not in allowedResponseHeaders. The ConfigMap edge/private is not in sharedConfigMaps.
 		annotatedIngress("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
 		annotatedIngress("shared", "custom-headers", "edge/shared"), configMapOf("shared, namespace: edge", "X: shared"),
 		annotatedIngress("private", "custom-headers", "edge/private"), configMapOf("private, namespace: edge", "X: private"),
@@ -155,13 +161,14 @@ func TestHeaderAnnotations(t *testing.T) {
 
 	g.apply(join(objects, configMapOf("headers", "X: changed")))
 	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
-	// Delete the ConfigMap "headers". A missing ConfigMap or a header that is not allowed gives 503.
+	// Apply the objects without the ConfigMap "headers", which the Ingress "custom" needs.
 	g.apply(objects)
-	// In contrast, another namespace's ConfigMap that is not in sharedConfigMaps is only ignored and reported.
+	// A ConfigMap of another namespace that is not in sharedConfigMaps is only ignored and reported.
 	g.expectHeaderPairs(g.expectResponse("http://private.test/", "200 echo").Header, "X", "")
 	g.expectOneProblem("private", "InvalidConfigMap", "sharedConfigMaps")
-	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {
+	// In contrast, a header that is not allowed, or a missing ConfigMap, gives 503.
+	for name, messagePart := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {
 		g.expectResponse("https://"+name+".test/", "503")
-		g.expectOneProblem(name, "InvalidConfigMap", words)
+		g.expectOneProblem(name, "InvalidConfigMap", messagePart)
 	}
 }

@@ -24,7 +24,8 @@ func (f includeFixture) write(name, text string) {
 	product.Must(f.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
-// reload runs `headgate reload` and returns its output. The command must fail if and only if it reports a refused file.
+// reload runs `headgate reload` and returns its output, with file names relative to f.dir. The command must fail if and only if it reports
+// a refused file.
 func (f includeFixture) reload() string {
 	f.t.Helper()
 	out, err := f.Command("reload").CombinedOutput()
@@ -55,8 +56,9 @@ func (f includeFixture) expectDirectivesApply(site string) {
 // The subfolder of an included file names its nginx context. For example, the directives of server/site.conf go into the server blocks.
 func TestOwnDirectives(t *testing.T) {
 	t.Parallel()
-	dir := product.PublicDir(t)
+	dir := product.PublicDir(t) // a temporary folder that other users can read
 	fixture := includeFixture{startGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}"), dir}
+	// The arguments of ingress are the name, the host, the path, the path type and the Service.
 	routes := join(fixture.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("cors", "cors.test", "/", "Prefix", "echo", annotations("enable-cors", "true")))
 	fixture.apply(routes)
@@ -95,6 +97,7 @@ func TestOwnDirectives(t *testing.T) {
 	fixture.Await(t, "the mistake is told", func(s admin.Status) bool {
 		return s.Ready && strings.Contains(strings.Join(s.Degraded(), "\n"), mistake)
 	})
+	// The changed buffer size of the new route needs a reload.
 	fixture.apply(join(routes, ingress("new", "new.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", "64k"))))
 	fixture.expectResponse("http://new.test/", "200 echo")
 	fixture.expectDirectivesApply("two")

@@ -23,7 +23,8 @@ func newEcho(name string) *backend.Backend {
 	return &backend.Backend{Name: name, Header: http.Header{"Strict-Transport-Security": {"max-age=1"}}}
 }
 
-// startBackend starts the endpoint of g.service(name). start is httptest.NewServer or httptest.NewTLSServer.
+// startBackend starts a backend with a custom handler, which g.service(name) then uses as its endpoint. start is httptest.NewServer or
+// httptest.NewTLSServer.
 func (g *gateway) startBackend(name string, start func(http.Handler) *httptest.Server, respond http.HandlerFunc) backendServer {
 	b := &backend.Backend{Name: name, Handler: respond}
 	server := start(b)
@@ -67,7 +68,8 @@ func (g *gateway) service(name string) string {
 	return "\n" + service.At(g.echo(name).Address)
 }
 
-// endpointSlice returns the manifest of an EndpointSlice. Each test backend has its own port, so each needs its own slice.
+// endpointSlice returns the manifest of an EndpointSlice. endpoint holds the YAML of its ports and endpoints, usually from the function
+// endpoint. Each test backend has its own port, so each needs its own slice.
 func endpointSlice(name, service, endpoint string) string {
 	return fmt.Sprintf(`
 ---
@@ -103,6 +105,7 @@ func ingress(name, host, path, pathType, service string, extraFields ...string) 
 		}
 		metadata += "  " + field + "\n"
 	}
+	// Use the class "edge", unless an extra field has chosen a class.
 	if !strings.Contains(spec, "ingressClassName") && !strings.Contains(metadata, "ingress.class") {
 		spec += "  ingressClassName: edge\n"
 	}

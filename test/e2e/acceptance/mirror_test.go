@@ -34,6 +34,7 @@ func (g *gateway) awaitRequest(b *backend.Backend, target, method, host, body st
 // With mirror-target, the gateway sends a copy of each request to a second backend ("shadow"), and ignores its response.
 func TestMirror(t *testing.T) {
 	t.Parallel()
+	// Both backends respond with 200, except that they never respond to /stall.
 	stall := func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stall" {
 			<-t.Context().Done()
@@ -41,8 +42,8 @@ func TestMirror(t *testing.T) {
 	}
 	g := startGateway(t, "modsecurity: {block: true}")
 	mainBackend := g.startBackend("main", httptest.NewServer, stall).Backend
-	shadow := g.startBackend("shadow", httptest.NewServer, stall)
-	shadowBackend := shadow.Backend
+	shadow := g.startBackend("shadow", httptest.NewServer, stall) // the server, which has the URL
+	shadowBackend := shadow.Backend                               // its handler, which records the requests
 	shadowOverTLS := httptest.NewTLSServer(shadowBackend)
 	t.Cleanup(shadowOverTLS.Close)
 	// mirroringIngress routes HOST.test to the Service "main" and mirrors the requests to target.
@@ -103,6 +104,7 @@ func TestMirror(t *testing.T) {
 		post("http://inspected.test/refused", "{", 400) // ModSecurity rejects invalid JSON
 		// `headgate explain` describes the mirror, but must not send a copy either.
 		g.explainSays("http://a.test/refused", "a copy of the request goes to default/shadow/80")
+		// Once the copy of this later request has arrived, a copy of a refused request would have arrived too.
 		post("http://inspected.test/admitted", "{}", 200)
 		g.awaitRequest(shadowBackend, "/admitted", "POST", "127.0.0.1", "{}")
 		if got := shadowBackend.LastFor("/refused"); got != nil {

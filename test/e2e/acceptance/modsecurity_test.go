@@ -15,7 +15,7 @@ const scriptArgument = "q=%3Cscript%3Ealert(1)%3C/script%3E"
 // needDebianModule skips the test unless the nginx module "ModSecurity" or "Brotli" is available.
 func needDebianModule(t *testing.T, name string) {
 	t.Helper()
-	if len(product.ProxyVariables()) > 0 {
+	if len(product.ProxyVariables()) > 0 { // the tests run with another nginx than Debian's
 		t.Skipf("Debian's %s module fits Debian's nginx only, and HEADGATE_TEST_PROXY names another", name)
 	}
 	file := map[string]string{"ModSecurity": "ngx_http_modsecurity_module.so", "Brotli": "ngx_http_brotli_filter_module.so"}[name]
@@ -66,14 +66,14 @@ func TestModSecurityBlocks(t *testing.T) {
 		{"plain", "json", "{", 200},
 		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400}, // above the limit of 128 KiB for bodies without files
 	} {
-		a := g.mustRequest(httpclient.Request{
+		response := g.mustRequest(httpclient.Request{
 			URL: "http://" + c.host + ".test/", Method: "POST", Body: c.body, Header: []string{"Content-Type: application/" + c.contentType},
 		})
-		if a.Status != c.want {
-			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.Status, c.want)
+		if response.Status != c.want {
+			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, response.Status, c.want)
 		}
 	}
-	// Turn ModSecurity off. Each new buffer size forces an nginx reload, and the second reload unloads the module.
+	// Turn ModSecurity off. The module is unloaded only at the second reload after that, so force two reloads with new buffer sizes.
 	for _, size := range []string{"48k", "64k"} {
 		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
 		g.expectResponse("http://crs.test/?"+scriptArgument, "200 echo")

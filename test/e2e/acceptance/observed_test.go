@@ -23,7 +23,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// serveFakeGRPC imitates a gRPC server. It echoes the metadata and the message, and sends trailers.
+// serveFakeGRPC imitates a gRPC server. It echoes the message, and sends trailers. In the header X-Metadata, it reports the request's
+// protocol, its metadata and its TE header.
 func serveFakeGRPC(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
@@ -112,8 +113,8 @@ func scrape(t *testing.T, address string) (text []byte, series map[string]float6
 // Requests are counted by host, Ingress, Service and status. All unknown hosts share one series, so that clients cannot create labels.
 func TestMetricsAfterTraffic(t *testing.T) {
 	t.Parallel()
-	log := filepath.Join(product.PublicDir(t), "access.log")
-	g := startGateway(t, fmt.Sprintf("accessLog: {path: %q, format: json}\n", log))
+	accessLogPath := filepath.Join(product.PublicDir(t), "access.log")
+	g := startGateway(t, fmt.Sprintf("accessLog: {path: %q, format: json}\n", accessLogPath))
 	address := g.Metrics
 	g.apply(join(g.service("shop"), ingress("shop", "shop.test", "/", "Prefix", "shop"),
 		ingress("quiet", "quiet.test", "/", "Prefix", "shop", annotations("enable-access-log", "false"))))
@@ -125,12 +126,12 @@ func TestMetricsAfterTraffic(t *testing.T) {
 		g.expectResponse(fmt.Sprintf("http://unknown%d.test/", i), "404")
 	}
 	const shop = "headgate_proxy_requests_total host=shop.test ingress=default/shop kind=Ingress method=GET port=80 service=shop status=200"
-	const unknown = "headgate_proxy_requests_total host= ingress= kind= method=GET port= service= status=404"
+	const unknownSeries = "headgate_proxy_requests_total host= ingress= kind= method=GET port= service= status=404"
 	var text []byte
 	var series map[string]float64
 	g.await("the requests are counted", func() bool {
 		text, series = scrape(t, address)
-		return series[shop] >= 3 && series[unknown] >= 10
+		return series[shop] >= 3 && series[unknownSeries] >= 10
 	}, &series) // printed if the wait times out
 	for name, want := range map[string]float64{shop: 3, "headgate_proxy_up": 1, "headgate_reconcile_ready": 1} {
 		if series[name] != want {
@@ -138,8 +139,9 @@ func TestMetricsAfterTraffic(t *testing.T) {
 		}
 	}
 	if n := strings.Count(string(text), "unknown1.test"); n != 0 {
-		t.Errorf("names that clients chose stand in the metrics %d times", n)
+		t.Errorf("a hostname that a client chose appears in the metrics %d times", n)
 	}
+	// headgate's own metrics must follow the naming rules of Prometheus.
 	problems, err := promlint.New(bytes.NewReader(text)).Lint()
 	if err != nil {
 		t.Error(err)
@@ -149,7 +151,7 @@ func TestMetricsAfterTraffic(t *testing.T) {
 			t.Errorf("%s: %s", p.Metric, p.Text)
 		}
 	}
-	g.expectAccessLog(log, "shop.test", 3)
+	g.expectAccessLog(accessLogPath, "shop.test", 3)
 }
 
 // expectAccessLog waits until the access log has n lines for a host. It checks that all lines are JSON,

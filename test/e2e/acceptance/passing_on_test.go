@@ -53,6 +53,7 @@ func TestAutoHTTP(t *testing.T) {
 	g := startGateway(t, "")
 	// Register the server as a test backend, so that g.service("both") returns a Service that points to it.
 	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
+	// The arguments of ingress are the name, the host, the path, the path type and the Service. The rewrite removes the prefix /x.
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both",
 			annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
@@ -72,6 +73,7 @@ func TestTraceContext(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
+	// want is the concatenation of the two headers traceparent and tracestate.
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
 		g.apply(join(g.service("echo"),
 			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))

@@ -32,9 +32,12 @@ func basicAuth(user, password string) string {
 func TestBasicAuth(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
+	// basic returns the annotations for basic authentication with the Secret "users", followed by further annotations.
 	basic := func(more ...string) []string {
 		return append([]string{"auth-type", "basic", "auth-secret", "users"}, more...)
 	}
+	// apply applies all Ingresses, together with the given version of the Secret "users". The Secret "map" has the other format, in which each
+	// key is a user name.
 	apply := func(secret string) {
 		g.apply(join(g.service("echo"), secret, usersSecret("map", "ann", "{PLAIN}other\n"),
 			echoIngress("basic", basic("auth-realm", `Staff "only" $host; }`)...),
@@ -51,8 +54,8 @@ func TestBasicAuth(t *testing.T) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
 		for range 2 { // the second result comes from the cache
 			response := g.expectResponse("http://basic.test/", "200 echo", basicAuth(user, "secret"))
-			g.expectHeaderPairs(response.Echo.Header, "Authorization", "") // the backend must not receive the credentials
-			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
+			g.expectHeaderPairs(response.Echo.Header, "Authorization", "")     // the backend must not receive the credentials
+			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} { // the stored hash itself is no valid password
 				g.expectResponse("http://basic.test/", "401", basicAuth(user, wrong))
 			}
 		}
@@ -65,7 +68,8 @@ func TestBasicAuth(t *testing.T) {
 		g.expectResponse("http://map.test/", "401", header)
 	}
 	g.expectResponse("http://map.test/", "200 echo", basicAuth("ann", "other"))
-	// A path of an Ingress for an ACME challenge is exempt from authentication. Any other challenge path falls under the protected "/".
+	// The Ingress "acme" names this challenge path, so the path is exempt from authentication despite the annotations. Any other challenge
+	// path falls under the protected prefix "/".
 	g.expectResponse("http://basic.test/.well-known/acme-challenge/x", "200 echo")
 	g.expectResponse("http://basic.test/.well-known/acme-challenge/y", "401")
 
@@ -80,6 +84,7 @@ func TestBasicAuth(t *testing.T) {
 			g.expectResponse("http://"+host+".test/", want[i], headers...)
 		}
 	}
+	// The proxy stores each list of users under the key "setting/users-<hash>". `headgate render` prints the proxy's configuration.
 	if out := g.Output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
 		t.Errorf("render must show the lists of users without their content:\n%s", out)
 	}
@@ -92,12 +97,12 @@ func TestBasicAuth(t *testing.T) {
 		apply(secret)
 		g.expectResponse("http://basic.test/", "503", basicAuth("bcrypt", "changed"))
 		g.expectResponse("http://basic.test/open", "200 echo")
-		g.awaitProblem("basic", reason, "")
+		g.awaitProblem("basic", reason, "") // "" accepts any message
 	}
 }
 
-// An invalid Ingress falls back to its last good version only if that allows no client whom the new version would reject.
-// "401" means that the old version is served, and "503" that the Ingress fails closed. "load-balance much" makes each new version invalid.
+// An invalid Ingress falls back to its last good version only if the old version admits no client that the new version would reject. In the
+// cases, "401" means that the old version is served, and "503" means that the Ingress fails closed.
 func TestLastGoodVersionAndAuth(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -115,6 +120,7 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 	after := before
 	for name, c := range cases {
 		before = join(before, echoIngress(name, strings.Fields(c.before)...))
+		// The invalid annotation "load-balance: much" makes the new version invalid.
 		after = join(after, echoIngress(name, strings.Fields(c.after+" load-balance much")...))
 	}
 	g.apply(before)

@@ -23,7 +23,7 @@ func (g *gateway) expectHeaderPairs(header interface{ Values(string) []string },
 	}
 }
 
-// expectOneProblem checks that an Ingress has exactly one problem.
+// expectOneProblem waits until an Ingress has exactly one problem, which has this reason and whose message contains messagePart.
 func (g *gateway) expectOneProblem(name, reason, messagePart string) {
 	g.t.Helper()
 	g.await(name+" has one problem, "+reason+" with "+messagePart, func() bool {
@@ -69,27 +69,28 @@ func TestRedirectAnnotations(t *testing.T) {
 		"http://below.test/":                 {"302", "http://below.test/app"},
 		"http://relative.test/":              {"302", "/foo"},
 		"http://permanent.test/something":    {"301", "http://redirect.example.com"},
-		"http://both.test/":                  {"302", "http://t.example.com"},
+		"http://both.test/":                  {"302", "http://t.example.com"}, // temporal-redirect wins over permanent-redirect
 		"http://code.test/a%20b?c=d":         {"308", "https://new.test/a%20b?c=d"},
 		"http://choices.test/":               {"300", "http://choices.test/list"},
 		"http://wrong.test/":                 {"301", "https://new.test"},               // the invalid code 200 falls back to the default
 		"http://gone.test/old/a%0d%0aX:%20y": {"301", "https://new.test/a%0D%0AX:%20y"}, // the line break stays encoded
 		"http://slashes.test/?to=/x.test":    {"302", "/x.test"},                        // "//x.test" would lead to another host
-		"http://www.bar.test/foo/":           {"308", "http://bar.test:80/foo"},
-		"https://www.bar.test/":              {"308", "https://bar.test:443"},
-		"http://baz.test:8080/a?b":           {"308", "http://www.baz.test:8080/a?b"},
-		"http://www.own.test/":               {"200 echo"}, // this host has its own Ingress
-		"http://moved.test/a?b":              {"302", "https://new.test/a?b"},
-		"http://inner.test/old/a%20b?c":      {"302", "http://www.inner.test/a%20b?c"},
-		"http://named.test/":                 {"302", "https://new.test/default/named/echo/80"},
-		"http://port.test/a":                 {"308", "https://port.test:443/a"},
-		"http://push.test/":                  {"200 echo"},
+		// from-to-www-redirect leads to the Ingress's own host: it removes "www." for bar.test, and adds it for www.baz.test.
+		"http://www.bar.test/foo/":      {"308", "http://bar.test:80/foo"},
+		"https://www.bar.test/":         {"308", "https://bar.test:443"},
+		"http://baz.test:8080/a?b":      {"308", "http://www.baz.test:8080/a?b"},
+		"http://www.own.test/":          {"200 echo"}, // this host has its own Ingress
+		"http://moved.test/a?b":         {"302", "https://new.test/a?b"},
+		"http://inner.test/old/a%20b?c": {"302", "http://www.inner.test/a%20b?c"},
+		"http://named.test/":            {"302", "https://new.test/default/named/echo/80"},
+		"http://port.test/a":            {"308", "https://port.test:443/a"},
+		"http://push.test/":             {"200 echo"}, // the annotation is only reported; see below
 	} {
 		wantStatus, wantLocation := want[0], want[1]
 		g.expectHeaderPairs(g.expectResponse(url, wantStatus).Header, "Location", wantLocation)
 	}
 	if commonName := g.expectResponse("https://www.bar.test/", "308").CommonName(); commonName != "bar" {
-		t.Errorf("the other name has the certificate %q", commonName)
+		t.Errorf("www.bar.test has the certificate %q, want that of bar.test", commonName)
 	}
 	g.expectOneProblem("wrong", "InvalidAnnotation", "from 300 to 308")
 	g.expectOneProblem("own", "HostConflict", "has a rule for it")
@@ -114,7 +115,7 @@ func TestServerAlias(t *testing.T) {
 		}
 	}
 	g.expectResponse("http://store.test/", "308")
-	g.expectOneProblem("shop", "InvalidAnnotation", "the entry is ignored")
+	g.expectOneProblem("shop", "InvalidAnnotation", "the entry is ignored") // the alias "~^regex$"
 
 	// Another Ingress's restriction on the host also applies on the alias.
 	g.apply(join(shop, ingress("admin", "shop.test", "/admin", "Prefix", "echo", annotations("allowlist-source-range", "192.0.2.0/24"))))

@@ -11,11 +11,17 @@ import (
 
 // The cases in this file use unusual configurations that work with ingress-nginx, and expect the same responses. TestCore runs most of
 // them.
-// An expected response such as "200 two" is a status and the name of the backend that responded.
-// ingress takes a name, host, path, path type and Service. tlsSecret takes a name, the certificate's common name and its hosts.
+//
+// They use these helpers from other files:
+//   - ingress takes a name, host, path, path type and Service. tlsSection takes a Secret's name and its hosts.
+//   - tlsSecret takes a name, the certificate's common name and its hosts.
+//   - g.echo(name) returns the echo backend with that name, and g.service(name) returns a Service for that backend.
+//   - g.expectResponse(url, "200 two") expects this status from the backend "two".
+//   - g.explainSays(url, text) checks that the output of `headgate explain` contains the text.
 
-// Cluster DNS names in ExternalName Services and in auth-url lead to the named Service, without the cluster's DNS. With a domain other
-// than cluster.local, this applies only after a DNS lookup has found that the name does not exist.
+// A cluster DNS name, such as two.u.svc.cluster.local, may appear in an ExternalName Service or in auth-url. It then leads to the named
+// Service, without the cluster's DNS. With a domain other than cluster.local, the gateway first asks its DNS server, and uses the Service
+// only if the name does not exist there.
 func testClusterDNSNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
 		return fmt.Sprintf(
@@ -35,16 +41,19 @@ func testClusterDNSNames(_ *testing.T, g *gateway) {
 		})
 	}
 
+	// The same works for an HTTPRoute. g.edgeGateway returns the Gateway "edge".
 	g.apply(join(g.service("echo"), alias("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, "+
 			"spec: {parentRefs: [{name: edge}], hostnames: [route.test], rules: [{backendRefs: [{name: alias, port: 80}]}]}}"))
 	g.expectResponse("http://route.test/", "200 echo")
-	// the Gateway's listener matches all hosts, so the built-in /healthz does not apply
+	// The Gateway's listener matches all hosts, so the built-in /healthz for unknown hosts does not apply.
 	g.expectResponse("http://stranger.test/healthz", "404")
 }
 
 // A host gets a matching certificate from its own namespace, even if no spec.tls entry lists the host or the Secret's type is Opaque.
 func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
+	// The Secret of shop.example.test is listed for another host, and b.www.example.test has no spec.tls at all. The host c.www.example.test
+	// is like b, but is in the namespace u, so it must not get the wildcard certificate.
 	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").Address),
 		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
 		tlsSecret(t, "wild", "wild", "*.example.test", "*.www.example.test"),
@@ -114,6 +123,7 @@ func testUnmatchedPathsOfHost(t *testing.T, g *gateway) {
 		g.expectResponse(url, "404")
 		g.explainSays(url, "PathNotFound")
 	}
+	// A rewrite can lead from an unmatched path to /app. The allow-list of /app then still applies.
 	if response := g.expectResponse("http://old.test/old/x", "200 echo"); response.Echo.URI != "/app/x" {
 		t.Errorf("the backend got %s", response.Echo.URI)
 	}

@@ -16,10 +16,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// manifestsWithSecrets returns valid and invalid manifests with a secret in every place where users put credentials.
-// Each secret has a suffix that names the place, as in "hunter2url", so that a leak is easy to trace.
-// echoIngress("auth", ...) routes auth.test to the Service echo, with pairs of annotation names and values. canaryIngress adds a canary
-// for such a host, with another Service.
+// manifestsWithSecrets returns valid and invalid manifests with a secret in every place where users put credentials. The word SECRET below
+// is replaced by the argument. Each secret has a suffix that names its place, as in "hunter2url", so that a leak is easy to trace.
+//
+// echoIngress("auth", ...) routes auth.test to the Service echo, with pairs of annotation names and values. canaryIngress adds a canary for
+// such a host, with another Service. usersSecret and configMapOf return a Secret and a ConfigMap with one entry.
 func (g *gateway) manifestsWithSecrets(secret string) string {
 	route := func(name, rule string) string {
 		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: `+
@@ -44,6 +45,7 @@ func (g *gateway) manifestsWithSecrets(secret string) string {
 		route("filter", `filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: A, value: SECRETset}]}}, `+
 			`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: B, value: SECRETadd}]}}]`),
 
+		// These objects are invalid. Their problem messages must not quote the secrets.
 		echoIngress("bad-url", "auth-url", "http://ann:SECRETuser@echo.default.svc/"),
 		echoIngress("bad-mirror", "mirror-target", "http://SECRETuser@echo.default.svc/"),
 		echoIngress("bad-signin", "auth-url", "http://echo.default.svc/", "auth-signin", "login.test/?key=SECRETsignin"),
@@ -73,7 +75,8 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	g.apply(g.manifestsWithSecrets("hunter2"))
 	draftDir := t.TempDir()
 	product.Must(t, os.WriteFile(filepath.Join(draftDir, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
-	// Match a secret with up to 100 characters of context. Also match hashes that are derived from secrets.
+	// Match a secret with up to 100 characters before it. Also match the full hashes that are derived from secrets, such as the name
+	// "users-<hash>" of a list of passwords.
 	secretPattern := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	// check fails if an output shows a secret. The wanted texts prove that the output covers the places where the secrets are.
 	check := func(what, text string, wanted ...string) {
@@ -110,6 +113,7 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 func (g *gateway) dumpAdminAPI() string {
 	g.t.Helper()
 	var all []byte
+	// get decodes one response into the value into, and appends its text to all.
 	get := func(path string, into any) {
 		var response json.RawMessage
 		product.Must(g.t, admin.Call(g.t.Context(), g.RuntimeDir, admin.Request{Path: path}, &response))
@@ -138,6 +142,7 @@ func (g *gateway) dumpAdminAPI() string {
 	return string(all)
 }
 
+// unzipped returns the decompressed content of a gzip file. The test searches the tar archive as plain text.
 func unzipped(t *testing.T, path string) string {
 	t.Helper()
 	packed, err := os.ReadFile(path)

@@ -62,11 +62,12 @@ func snippetCases(t *testing.T) []snippetCase {
 //
 // Further columns hold remarks. If the last column is "nginx", the case also runs against plain nginx.
 func readSnippetCase(id, line string) snippetCase {
+	// Replace the tables' hostname with the case's own, and decode the escapes for a backslash and a line break.
 	line = strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line)
 	cells := strings.Split(line, "\t")
-	kinds := strings.Split(cells[1], " + ")
-	settings := strings.Split(cells[2], ", ")
-	snippets := strings.Split(cells[3], "\n---\n")
+	kinds := strings.Split(cells[1], " + ")        // such as "server-snippet + configuration-snippet"
+	settings := strings.Split(cells[2], ", ")      // "PATH PATHTYPE", followed by the other annotations
+	snippets := strings.Split(cells[3], "\n---\n") // one for each kind
 	requests, assertions := cells[4], cells[5]
 	c := snippetCase{
 		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, otherAnnotations: settings[1:],
@@ -76,6 +77,7 @@ func readSnippetCase(id, line string) snippetCase {
 	for i, kind := range kinds {
 		c.snippets[kind] = snippets[i]
 	}
+	// A request may name another host, which then needs an Ingress too.
 	for _, host := range regexp.MustCompile(`\| Host: (\S+)`).FindAllStringSubmatch(requests, -1) {
 		c.hosts = append(c.hosts, host[1])
 	}
@@ -95,7 +97,7 @@ func (c snippetCase) manifest() string {
 	}
 	for _, other := range c.otherAnnotations {
 		name, value, _ := strings.Cut(other, " ")
-		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/") // the default is for auth-url
+		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/") // the tables list auth-url without a value
 		if name == "auth-type" {
 			all[prefix+"auth-secret"] = "users"
 		}
@@ -124,6 +126,7 @@ func takeLast(server backendServer) *backend.Request {
 // optionally only for one path. The status is not changed for authentication subrequests, which have X-Sent-From.
 // Examples are "X-Want-Header: A: 1 ++ B: 2" and "X-Want-Status: 404 /missing".
 func respondWithPage(w http.ResponseWriter, r *http.Request) {
+	// Each response has two fixed headers, followed by the wanted ones.
 	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
 		if name, value, ok := strings.Cut(line, ": "); ok {
 			w.Header().Add(name, value)
@@ -155,7 +158,7 @@ func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 		request.Body = "a body"
 	}
 	for _, line := range lines[1:] {
-		request.Header = append(request.Header, strings.Replace(line, "from: ", forwardedFor(""), 1))
+		request.Header = append(request.Header, strings.Replace(line, "from: ", forwardedFor(""), 1)) // "from: " becomes "X-Forwarded-For: "
 	}
 	got := httpclient.Client{Header: []string{"Host: " + host, "Connection: close"}}.Do(t.Context(), request)
 	if got.Status == 0 { // some snippets close the connection on purpose
@@ -197,6 +200,7 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 	return checkOther(kind, rest)
 }
 
+// run sends the case's requests to a gateway, and checks the assertions of each request. " && " separates these assertions.
 func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, checkOther func(kind, rest string) bool) {
 	t.Helper()
 	for i, written := range c.requests {
@@ -243,9 +247,10 @@ func TestSnippetCases(t *testing.T) {
 	g.Settle(t)
 	for _, c := range cases {
 		g.subtest(c.id, func(t *testing.T) {
-			if strings.HasPrefix(c.id, "rule-") {
+			if strings.HasPrefix(c.id, "rule-") { // these cases have ModSecurity rules
 				needDebianModule(t, "ModSecurity")
 			}
+			// The callback evaluates the assertions about headgate itself: a setting that explain shows, a closed port, or a problem.
 			c.run(t, g.HTTP, app, auth, func(kind, rest string) bool {
 				switch kind {
 				case "setting":
@@ -262,11 +267,12 @@ func TestSnippetCases(t *testing.T) {
 			}
 		})
 	}
-	// Snippets are translated, so none of their text may appear in nginx.conf.
+	// Snippets are translated, so none of their text may appear in nginx.conf. These are sample words from the tables' snippets.
 	if text := regexp.MustCompile(`X-Tenant|coffee|robots|k-100|</head>|demobot`).FindString(g.NginxConf()); text != "" {
 		t.Errorf("nginx.conf holds %q of a snippet", text)
 	}
 
+	// Plain nginx knows no annotations, so it gets only the cases that need nothing but their snippets.
 	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.otherAnnotations) > 0 })
 	plain := g.startPlainNginx(httpSnippet, cases)
 	skipHeadgateAssertions := func(string, string) bool { return true }
@@ -304,6 +310,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
+	// Any response proves that nginx is up, so the host of any case will do.
 	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").Status != 0 }, log)
 	return address
 }

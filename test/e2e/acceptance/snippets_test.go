@@ -22,11 +22,12 @@ const locationSnippet, serverSnippet = "configuration-snippet", "server-snippet"
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
-	secure := g.startBackend("secure", httptest.NewTLSServer, respondWithPage)
+	secure := g.startBackend("secure", httptest.NewTLSServer, respondWithPage) // an HTTPS backend that serves a small HTML page
 	onSharedHost := func(name, path string, more ...string) string {
 		return ingress(name, "shared.test", path, "Prefix", "other", more...)
 	}
 	baseManifests := join(g.service("echo"), g.service("other"), g.service("secure"),
+		// The snippet rewrites /to/X to /X. The paths /open, /listed and /foreign of shared.test belong to other Ingresses.
 		echoIngress("shared", serverSnippet, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
 		onSharedHost("open", "/open"), onSharedHost("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")),
 		onSharedHost("foreign", "/foreign", "namespace: foreign"),
@@ -47,21 +48,21 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		})
 	})
 	g.subtest("a rewritten path is routed and checked again", func(t *testing.T) {
-		if a := g.expectResponse("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.Echo.URI != "/open/a%3Fb%25?c" {
-			t.Errorf("the backend got %s", a.Echo.URI)
+		if response := g.expectResponse("http://shared.test/to/open/a%3Fb%25?c", "200 other"); response.Echo.URI != "/open/a%3Fb%25?c" {
+			t.Errorf("the backend got %s", response.Echo.URI)
 		}
 		g.expectResponse("http://shared.test/to/listed", "403")
 		g.expectResponse("http://shared.test/to/foreign", "404") // a rewrite cannot lead into another namespace
 	})
 	g.subtest("global snippets", func(t *testing.T) {
 		g.expectResponse("http://edited.test/.git/config", "403")
-		if a := g.expectResponse("http://edited.test/", "200 echo"); a.Header.Get("X-Edge") != "1" {
-			t.Errorf("headers: %v", a.Header)
+		if response := g.expectResponse("http://edited.test/", "200 echo"); response.Header.Get("X-Edge") != "1" {
+			t.Errorf("headers: %v", response.Header)
 		}
 	})
 	g.subtest("a redirect needs no Service", func(*testing.T) {
 		g.expectResponse("http://moved.test/a", "302")
-		g.expectResponse("http://moved.test/", "503")
+		g.expectResponse("http://moved.test/", "503") // other paths need the Service, which does not exist
 	})
 	g.subtest("SNI", func(t *testing.T) {
 		g.expectResponse("http://sni.test/", "200")
@@ -118,13 +119,15 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		echoIngress("slow-regex", locationSnippet, `if ($uri ~ "^/(a+)+$") { return 403; }`),
 		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow",
 			annotations(locationSnippet, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
-		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
+		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60)))) // doubles $a 60 times
+	// The snippet of a.test leads to the Ingress "pages" in two ways: by a rewrite, and as the error page for 410.
 	g.expectResponse("http://a.test/to/pages", "200 other")
 	g.expectResponse("http://a.test/", "410 other")
 	if got := g.expectResponse("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
 		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
 	}
-	// A canary's own snippet is never applied. So a canary that restricts access gets traffic only if its main Ingress also restricts access.
+	// A canary's own snippet is never applied. So a canary whose snippet restricts access gets traffic only if its main Ingress restricts
+	// access too. That is true on guarded.test, but not on open.test.
 	g.expectResponse("http://open.test/", "200 echo")
 	g.expectResponse("http://guarded.test/", "200 other")
 	g.expectResponse("http://guarded.test/?ban=1", "403")

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startLineServer starts a TCP server and returns its port. The server reads lines up to an empty line, and responds with "name|line|line".
+// startLineServer starts a TCP server and returns its port. The server reads lines up to an empty line. It responds with its name and these
+// lines, joined by "|". For example, the server "one" responds to "hi" with "one|hi".
 func startLineServer(t *testing.T, name string) int {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -58,7 +59,8 @@ func TestTCPServices(t *testing.T) {
 	portOne := startLineServer(t, "one")
 	portTwo := startLineServer(t, "two")
 	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n" // describes a connection from 192.0.2.7:7 to 192.0.2.8:8
-	// Each case reconfigures the same port. want is a regular expression for the response.
+	// Each case reconfigures the same port. suffix follows the Service in the ConfigMap, podPort selects one of the two servers, and ready is
+	// the pod's condition. want is a regular expression for the response.
 	for _, c := range []struct {
 		suffix     string
 		podPort    int

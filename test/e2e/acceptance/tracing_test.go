@@ -104,6 +104,7 @@ func TestTracing_Integration(t *testing.T) {
 	configPath := g.Config
 	configuration, err := os.ReadFile(configPath)
 	product.Must(t, err)
+	// reloadWithTracing replaces the initial tracing setting in headgate.yaml, and reloads the configuration.
 	reloadWithTracing := func(tracing string) {
 		edited := strings.Replace(string(configuration), tracingConfig("share: 0%, propagateUnsampled: true"), tracing, 1)
 		product.Must(g.t, os.WriteFile(configPath, []byte(edited), 0o600))
@@ -112,6 +113,7 @@ func TestTracing_Integration(t *testing.T) {
 		}
 		g.Settle(g.t)
 	}
+	// scrape returns the metrics. It asks for the OpenMetrics format, and accepts plain text too.
 	scrape := func() string {
 		return g.Scrape(g.t.Context(), "Accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.5").Must(g.t).Body
 	}
@@ -130,8 +132,8 @@ func TestTracing_Integration(t *testing.T) {
 			headers []string
 		}{
 			{ingress: "shop"}, {ingress: "shop"}, {ingress: "shop"}, // no context
-			{"shop", []string{sampledParent + "0", "tracestate: a=1"}}, // malformed
-			{"wary", []string{sampledParent, "tracestate: a=1"}},       // not trusted
+			{"shop", []string{sampledParent + "0", "tracestate: a=1"}}, // malformed, because of the extra digit
+			{"wary", []string{sampledParent, "tracestate: a=1"}},       // this Ingress does not trust the client's context
 		} {
 			got, state := contextAtBackend("http://"+c.ingress+".test/cart/quiet", c.headers...)
 			match := unsampled.FindStringSubmatch(got)
@@ -152,7 +154,7 @@ func TestTracing_Integration(t *testing.T) {
 	})
 	g.subtest("a sampled trace is continued", func(t *testing.T) {
 		got, state := contextAtBackend("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush",
-			"Cookie: a=hush", "User-Agent: a\xffb")
+			"Cookie: a=hush", "User-Agent: a\xffb") // \xff is invalid UTF-8, which the span must show as U+FFFD
 		spans := traceCollector.awaitSpans(g, "/cart/7", "GET /cart, pick, GET")
 		server, pick, attempt := spans[0], spans[1], spans[2]
 		if got != "00-"+clientTraceID+"-"+attempt.ID+"-01" || state != "a=1" {
@@ -202,9 +204,10 @@ func TestTracing_Integration(t *testing.T) {
 		traceCollector.awaitSpans(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
 		// A request without a route has only a server span, and an overlong User-Agent is omitted from it.
 		g.expectResponse("http://unknown.test/nowhere", "404", sampledParent, "User-Agent: "+strings.Repeat("a", 5000))
-		traceCollector.awaitSpans(g, "/nowhere", "GET")[0].expectAttributes(t, "user_agent.original=<nil>")
+		traceCollector.awaitSpans(g, "/nowhere", "GET")[0].expectAttributes(t, "user_agent.original=<nil>") // <nil> means absent
 	})
 	g.subtest("errors are exported under the ID that the backend got", func(t *testing.T) {
+		// The request is not sampled, so the backend gets the flags 00. It is exported only because it has failed.
 		got := g.expectResponse("http://moody.test/fail", "500").Header.Get("Seen")
 		spans := traceCollector.awaitSpans(g, "/fail", "GET / !500, pick, GET !500")
 		spans[0].expectAttributes(t, "headgate.sampling.reason=error")

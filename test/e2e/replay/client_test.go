@@ -133,7 +133,7 @@ func (w *environment) sendOverHTTP1(conn net.Conn, r request) (result response, 
 	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, result.status) {
 		return result, nil // these responses have no body
 	}
-	// The last argument is read to its end if the response is not chunked and has no Content-Length.
+	// If the response is not chunked and has no Content-Length, readBody reads its last argument up to the end of the connection.
 	body, err := readBody(in, result.headers, in)
 	if err == nil && result.headers.get("content-encoding") == "gzip" {
 		body, err = gunzip(body)

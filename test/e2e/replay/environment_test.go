@@ -51,10 +51,11 @@ func newEnvironment(t *testing.T) *environment {
 		"wild":     product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"),
 		"fallback": product.Issue(t, nil, "fallback", "*.example.test"),
 	}}
-	secure := &tls.Config{Certificates: []tls.Certificate{*env.certificates["backend"]}}
+	backendTLS := &tls.Config{Certificates: []tls.Certificate{*env.certificates["backend"]}}
+	// The first two listeners stand in for all pods, and the other two for the external server.
 	for _, l := range []net.Listener{
-		listen(t, ":8080"), tls.NewListener(listen(t, ":8443"), secure),
-		listen(t, externalAddress+":80"), tls.NewListener(listen(t, externalAddress+":443"), secure),
+		listen(t, ":8080"), tls.NewListener(listen(t, ":8443"), backendTLS),
+		listen(t, externalAddress+":80"), tls.NewListener(listen(t, externalAddress+":443"), backendTLS),
 	} {
 		go env.accept(l) // runs a mock server on the listener
 	}

@@ -15,7 +15,8 @@ import (
 // keys are:
 //   - status, cert, body and resp.<header> for the response that the client received.
 //   - backend, auth and errors for each kind of mock server that was reached. The value is its Service and the request line.
-//   - <kind>.<header>, <kind>.body, <kind>.sni and <kind>.calls for the details of the request to that mock.
+//   - <kind>.<header>, <kind>.body and <kind>.sni for the details of the first request to that mock. The body is only its size.
+//   - <kind>.calls for the number of requests to that mock, if there were several.
 type fields map[string]string
 
 // UnmarshalJSON converts numbers to strings.
@@ -37,6 +38,7 @@ func (f fields) has(name string) bool {
 	return has
 }
 
+// quote returns a field's value in quotes, or the word missing.
 func (f fields) quote(name string) string {
 	if !f.has(name) {
 		return "missing"
@@ -69,6 +71,7 @@ func normalizeValue(value string) string {
 	for _, u := range volatileValues {
 		value = u.pattern.ReplaceAllLiteralString(value, u.placeholder)
 	}
+	// Decode the bytes as Latin-1: each byte becomes one character.
 	letters := make([]rune, len(value))
 	for i := range letters {
 		letters[i] = rune(value[i])
@@ -102,6 +105,7 @@ func (r response) flatten() fields {
 	slices.SortFunc(r.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
 	for _, h := range r.headers {
 		name, value := h[0], h[1]
+		// Mask the value of an affinity cookie, and sort its attributes.
 		if name == "set-cookie" && sessionCookie.MatchString(normalizeValue(value)) {
 			parts := strings.Split(value, "; ")
 			cookieName, _, _ := strings.Cut(parts[0], "=")
@@ -118,8 +122,8 @@ func (r response) flatten() fields {
 		f["body"] = "<own page>"
 		delete(f, "resp.content-type")
 	}
-	// A call is a request that a mock server received, and its role is the kind of that mock. Only the first call of each role is stored in
-	// detail. Further calls are only counted.
+	// A call is a request that a mock server received, and its role is the kind of that mock, such as "auth". Only the first call of each role
+	// is stored in detail. Further calls are only counted.
 	calls := map[string]int{}
 	for _, c := range r.calls {
 		calls[c.role]++
@@ -149,6 +153,7 @@ func (f fields) addCall(c call) {
 		if name == "connection" && c.role != "backend" {
 			continue // this header is compared only for requests to a backend
 		}
+		// CDN-Loop is a header that headgate adds to detect forwarding loops.
 		if name == "cdn-loop" || mockControlHeader.MatchString(name) {
 			continue
 		}

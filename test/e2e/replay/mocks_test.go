@@ -22,10 +22,10 @@ import (
 type call struct {
 	role        string // backend, auth or errors
 	service     string // the Service's name or, if that is unknown, the pod's IP
-	requestLine string // the request line
+	requestLine string // such as "GET /a HTTP/1.1"
 	headers     headers
 	bodyBytes   int
-	serverName  string // the SNI name, or "" without TLS
+	serverName  string // the SNI name; "none" for TLS without SNI, and "" without TLS
 }
 
 // takeCalls returns the requests that the mocks have received, and clears the list.
@@ -67,6 +67,7 @@ func (w *environment) serveConnection(conn net.Conn) {
 	}
 }
 
+// receive reads and records one request. It returns false if the connection has ended.
 func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 	c.requestLine, c.headers = readHead(in)
 	body, err := readBody(in, c.headers, http.NoBody)
@@ -103,6 +104,7 @@ func (c call) instruction(name string) string {
 	return c.headers.get(prefixByRole[c.role] + name)
 }
 
+// status returns the status of the mock's response. Without an instruction, a server of error pages repeats the status from X-Code.
 func (c call) status() string {
 	if c.role != "auth" || !strings.Contains(c.requestLine, "/policy") {
 		return cmp.Or(c.instruction("status"), c.headers.get("x-code"), "200")
@@ -140,7 +142,7 @@ func (c call) rawResponse() (text string, closeAfter bool) {
 	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.instruction("status") == "" {
 		return "HTTP/1.1 101 Switching Protocols\r\nUpgrade: " + upgrade + "\r\nConnection: Upgrade\r\n\r\n", true
 	}
-	if json.Unmarshal([]byte(c.instruction("raw")), &text) == nil {
+	if json.Unmarshal([]byte(c.instruction("raw")), &text) == nil { // fails if there is no such instruction
 		return text, true
 	}
 	times, _ := strconv.Atoi(cmp.Or(c.instruction("times"), "1"))

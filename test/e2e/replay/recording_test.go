@@ -53,7 +53,7 @@ func readRecording(t *testing.T) (cases []recordedCase) {
 func (e exchange) differences(got fields) (names []string) {
 	for _, side := range []fields{e.Answer, got} {
 		for name := range side {
-			if e.Answer.quote(name) != got.quote(name) && e.shouldCompare(name, got) {
+			if e.Answer.quote(name) != got.quote(name) && e.shouldCompare(name, got) { // quote tells a missing field from an empty one
 				names = append(names, name)
 			}
 		}
@@ -66,6 +66,7 @@ func (e exchange) differences(got fields) (names []string) {
 var additions = strings.Fields(`auth.x-original-uri auth.x-scheme auth.x-forwarded-host auth.x-forwarded-port auth.x-request-id
 	errors.x-real-ip errors.x-forwarded-* errors.x-scheme errors.x-request-id`)
 
+// shouldCompare reports whether a difference in the field with this name matters.
 func (e exchange) shouldCompare(name string, got fields) bool {
 	matches := func(patterns []string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
@@ -73,6 +74,7 @@ func (e exchange) shouldCompare(name string, got fields) bool {
 			return matched
 		})
 	}
+	// A name such as "auth.cookie" is a detail of the request to the mock with the role "auth".
 	if role, _, isDetail := strings.Cut(name, "."); isDetail && e.Answer.has(role) != got.has(role) {
 		return false // only one product reached this mock; that is reported once, not for each header
 	}
@@ -106,8 +108,11 @@ func readAllowances(t *testing.T) map[string]allowances {
 	return all
 }
 
-// allow reports whether a field may differ in the given exchange, counted from 1, and marks the allowance as used. "2:body" allows any
-// body in the second exchange, "2:body=x" allows one value, and "2:status=400" allows all differences if the status is 400.
+// allow reports whether a field may differ in the exchange with this number, counted from 1. It marks the matching allowances as used.
+// There are three forms:
+//   - "2:body" allows any body in the second exchange.
+//   - "2:body=x" allows only the body x.
+//   - "2:status=400" allows all differences in that exchange if its status is 400.
 func (a allowances) allow(number int, name string, got fields) (allowed bool) {
 	for _, what := range []string{name, name + "=" + got[name], "status=" + got["status"]} {
 		allowance := fmt.Sprintf("%d:%s", number, what)

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 // ingress-nginx's response. The cases of one suite share the controller's ConfigMap and flags, so they run against one gateway.
 // The environment provides certificates, a DNS server, and mock servers that stand in for the pods.
 func TestRecordedAnswers(t *testing.T) {
-	w := newEnvironment(t)
+	env := newEnvironment(t)
 	allowancesByCase := readAllowances(t) // the intended differences from on-purpose.tsv, by "suite/case"
 	casesBySuite := map[string][]recordedCase{}
 	isRecorded := map[string]bool{}
@@ -37,21 +37,21 @@ func TestRecordedAnswers(t *testing.T) {
 	}
 	for suite, cases := range casesBySuite {
 		t.Run(suite, func(t *testing.T) {
-			w.startGateway(t, cases)
+			env.startGateway(t, cases)
 			for _, c := range cases {
-				t.Run(c.Name, func(t *testing.T) { w.replay(t, c, allowancesByCase[suite+"/"+c.Name]) })
+				t.Run(c.Name, func(t *testing.T) { env.replay(t, c, allowancesByCase[suite+"/"+c.Name]) })
 			}
 		})
 	}
 }
 
-// replay sends the requests of a case, and compares each response with the recording, field by field. Fields have names such as "status"
-// or "resp.location". A difference fails the test unless it is allowed: for example, "2:body" allows any body in the second exchange.
-// An allowance that was never used fails the test too.
+// replay sends the requests of a case, and compares each response with the recording, field by field. Fields have names such as "status" or
+// "resp.location". A difference fails the test unless on-purpose.tsv allows it. For example, the allowance "2:body" accepts any body in the
+// second exchange. An allowance that was never used fails the test too.
 func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 	for i, e := range c.Exchanges {
 		exchangeNumber := i + 1
-		got := w.send(t, e.Request).flatten()
+		got := w.send(t, e.Request).flatten() // the response as a map of fields
 		var unexpectedDifferences strings.Builder
 		for _, name := range e.differences(got) {
 			if !allowed.allow(exchangeNumber, name, got) {
@@ -129,8 +129,8 @@ func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents [
 			}
 		}
 	}
-	// All Services with several pods share the IPs 10.244.0.11 to 10.244.0.15. The gateway may choose any of these pods, so they all get
-	// the same placeholder name.
+	// In the recording, all Services with several pods share the IPs 10.244.0.11 to 10.244.0.15. The gateway may choose any of these pods, so
+	// they all get the same placeholder name.
 	for lastOctet := 11; lastOctet <= 15; lastOctet++ {
 		servicesByPodIP[fmt.Sprint("10.244.0.", lastOctet)] = "<pod>"
 	}

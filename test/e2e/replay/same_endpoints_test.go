@@ -62,7 +62,7 @@ func (b referenceBackend) podForCookie(mode, cookie string) string {
 	if cookie != b.cookie(key) {
 		return ""
 	}
-	if mode != "persistent" {
+	if mode != "persistent" { // balanced mode
 		return b.podForKey(key)
 	}
 	if i := slices.IndexFunc(b.pods, func(pod string) bool { return md5Of(b.name+pod) == key }); i >= 0 {
@@ -94,13 +94,13 @@ const clientCount = 20
 // The environment's mock servers stand in for all pods, and record each request that they receive as a "call".
 func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 	t.Helper()
-	r.Path = "/" + r.Path
-	a := w.send(t, r)
-	if a.status != "200" || len(a.calls) != 1 {
-		t.Fatalf("%+v: %+v", r, a)
+	r.Path = "/" + r.Path // the callers leave out the leading slash
+	result := w.send(t, r)
+	if result.status != "200" || len(result.calls) != 1 {
+		t.Fatalf("%+v: %+v", r, result)
 	}
-	cookie, _, _ = strings.Cut(a.headers.get("set-cookie"), ";")
-	podIP := a.calls[0].service // this test gives the mocks no Service names, so they record the pod's IP instead
+	cookie, _, _ = strings.Cut(result.headers.get("set-cookie"), ";")
+	podIP := result.calls[0].service // this test gives the mocks no Service names, so they record the pod's IP instead
 	return podIP + ":8080", cookie
 }
 
@@ -122,7 +122,8 @@ func (w *environment) expectIngressNginxCookiesWork(t *testing.T, sites []sticky
 	}
 }
 
-// hashedRequests returns requests for the hosts that use upstream-hash-by. The map's keys are the resulting hash keys.
+// hashedRequests returns requests for the hosts that use upstream-hash-by. The key of each request in the map is the text that the gateway
+// hashes for that request.
 func hashedRequests() map[string]request {
 	// These two requests lack the header X-User, so $http_x_user is empty.
 	requestsByHashKey := map[string]request{
@@ -139,8 +140,8 @@ func hashedRequests() map[string]request {
 	return requestsByHashKey
 }
 
-// stickySites returns three hosts for each affinity mode, and their Ingresses. The first refers to the port of the Service web by number,
-// and the second by name. The third sends half of its new clients to a canary, the Service next.
+// stickySites returns three hosts for each affinity mode, and their Ingresses. The first host refers to the port of the Service web by
+// number, and the second host by name. The third host sends half of its new clients to a canary, the Service next.
 func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []string) {
 	// The port's name becomes part of the backend's name, and so changes the cookies.
 	webByPortName := referenceBackend{name: "t-web-http", pods: web.pods}
@@ -161,13 +162,14 @@ func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []st
 // With the setting sameEndpoints, headgate chooses the same pods as ingress-nginx and writes cookies in its format, so that both can
 // serve the same clients. Cookies of ingress-nginx work even without the setting, and headgate's own sessions survive turning it on.
 func TestSameEndpoints(t *testing.T) {
-	w := newEnvironment(t)
+	env := newEnvironment(t)
 	g := product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
 	web := referenceBackend{
 		"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"},
 	}
 	next := referenceBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
 	sites, manifests := stickySites(web, next)
+	// Add the hosts that hashedRequests uses. Each hashes another nginx variable.
 	for name, key := range map[string]string{
 		"uri": "$request_uri", "user": "user:$http_x_user", "header": "$http_x_user", "address": "$binary_remote_addr",
 	} {
@@ -177,14 +179,14 @@ func TestSameEndpoints(t *testing.T) {
 		product.Service{Name: "next", Namespace: "t"}.At(next.pods...))...)
 	g.Start()
 	g.Settle(t)
-	w.expectIngressNginxCookiesWork(t, sites)
+	env.expectIngressNginxCookiesWork(t, sites)
 
 	// Start sessions with cookies in headgate's own format, which has no "|".
 	type clientSession struct{ host, cookie, pod string }
 	var nativeSessions []clientSession
 	for _, s := range sites {
 		for range clientCount {
-			pod, cookie := w.visit(t, request{Host: s.host})
+			pod, cookie := env.visit(t, request{Host: s.host})
 			nativeSessions = append(nativeSessions, clientSession{host: s.host, cookie: cookie, pod: pod})
 			if strings.Contains(cookie, "|") {
 				t.Errorf("%s sets %s without the setting", s.host, cookie)
@@ -192,25 +194,26 @@ func TestSameEndpoints(t *testing.T) {
 		}
 	}
 
+	// Turn the setting on. The cookies of both formats must still lead to their pods.
 	g.Configure(gatewayConfig("sameEndpoints: true"))
 	product.Must(t, g.Command("reload").Run())
 	g.Settle(t)
-	w.expectIngressNginxCookiesWork(t, sites)
+	env.expectIngressNginxCookiesWork(t, sites)
 	for _, session := range nativeSessions {
-		w.expectSessionKept(t, session.host, session.cookie, session.pod)
+		env.expectSessionKept(t, session.host, session.cookie, session.pod)
 	}
 	// New sessions must now get cookies that would lead to the same pod in ingress-nginx.
 	for _, s := range sites {
 		for range clientCount {
-			pod, cookie := w.visit(t, request{Host: s.host})
-			w.expectSessionKept(t, s.host, cookie, pod)
+			pod, cookie := env.visit(t, request{Host: s.host})
+			env.expectSessionKept(t, s.host, cookie, pod)
 			if !slices.ContainsFunc(s.backends, func(b referenceBackend) bool { return b.podForCookie(s.mode, cookie) == pod }) {
 				t.Errorf("%s: ingress-nginx would not send %s to %s", s.host, cookie, pod)
 			}
 		}
 	}
 	for key, r := range hashedRequests() {
-		if pod, _ := w.visit(t, r); pod != web.podForKey(key) {
+		if pod, _ := env.visit(t, r); pod != web.podForKey(key) {
 			t.Errorf("%s: the key %q reached %s, and %s in ingress-nginx", r.Host, key, pod, web.podForKey(key))
 		}
 	}

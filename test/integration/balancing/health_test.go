@@ -14,12 +14,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A site is a namespace with one hostname and one Service. s.startPod starts a backend with a handler, such as s.hang, which never
-// responds. s.routeToPods gives the Service these annotations and pods. s.upstreamStat reads one of the proxy's statistics for the
-// Service, and a client's get returns the status of the response.
+// The scenarios in this file use these helpers:
+//   - A site is a namespace with one hostname and one Service. s.routeToPods(annotations, pods...) gives the Service these
+//     annotations and pods.
+//   - s.startPod starts a backend with a handler, such as s.hang, which never responds.
+//   - s.clientsAcrossWorkers(n) opens n connections to different nginx workers. A client's get returns the response's status.
+//   - s.upstreamStat reads one of the proxy's statistics for the Service, and s.awaitUpstreamStat waits for a value.
 
-// onlyFailuresInARowEject checks that three consecutive failures eject a pod (remove it from load balancing), and that a success
-// resets the count. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
+// onlyFailuresInARowEject checks that three consecutive failures eject a pod (remove it from load balancing), and that a success resets the
+// count.
 func onlyFailuresInARowEject(s *site) {
 	s.routeToPods(`headgate.io/eject-statuses: "503"`, s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/fail" {
@@ -53,10 +56,11 @@ func retryBudgetIsShared(s *site) {
 		}
 	}
 	pods := []*pod{s.startPod(handler), s.startPod(handler)}
-	s.ingressAnnotations = retryOn503
+	s.ingressAnnotations = retryOn503 // retry on another pod after a 503
 	s.routeToPods("", pods...)
 	clients := s.clientsAcrossWorkers(32)
 	const requests = 320
+	// In the first round, a tenth of the requests needs one retry. In the second round, every attempt fails, so the budget runs out.
 	began := time.Now()
 	for i := range requests {
 		s.expectEqual("a tenth of the first tries fails", clients[i%len(clients)].get(fmt.Sprint("/", i)), 200)
@@ -70,7 +74,7 @@ func retryBudgetIsShared(s *site) {
 		})
 	}
 	all.Wait()
-	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests)
+	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests) // all attempts, minus the first of each request
 	// The budget is 20% of the requests of both rounds, plus three retries per second. Two extra seconds cover the partial seconds at both
 	// ends. The lower bound shows that the second round had retries too, because the first round needs only 0.1*requests.
 	allowed := 0.2*2*requests + 3*(time.Since(began).Seconds()+2)
@@ -91,7 +95,7 @@ func slowStartAppliesToUnusedUpstream(s *site) {
 			s.expectEqual("a request", c.get("/"), 200)
 		}
 	}
-	if got := pods[3].requests.Load(); got == 0 || got > 50 {
+	if got := pods[3].requests.Load(); got == 0 || got > 50 { // a full share would be 155 of the 620 requests
 		s.t.Errorf("the new pod got %d of 620 requests, want about 20", got)
 	}
 }
@@ -117,7 +121,7 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 		}
 	})
 	hung.ignoresProbes.Store(true)
-	s.ingressAnnotations = waitAnHour
+	s.ingressAnnotations = waitAnHour // a read timeout of one hour, so that no timeout can cause the ejection
 	s.routeToPods("", hung, s.startPod(respondOK), s.startPod(respondOK))
 	began := time.Now()
 	product.Until(s.t, "the hung pod is ejected", func() bool {
@@ -128,6 +132,7 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 	})
 	s.t.Logf("ejected after %s and %d probes", time.Since(began), hung.probes.Load())
 
+	// The remaining time of the ejection counts down. It jumps up when the pod ignores a further probe.
 	remainingMs := s.upstreamStat("ejectedMs")
 	product.Until(s.t, "a further probe extends the ejection", func() bool {
 		before := remainingMs
@@ -135,15 +140,16 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 		return remainingMs > before+500
 	})
 	c := s.newClient()
-	requests := hung.requests.Load()
+	requestsBefore := hung.requests.Load()
 	for range 6 {
 		s.expectEqual("a request during the ejection", c.get("/recovered"), 200)
 	}
-	s.expectEqual("requests to the ejected pod", int(hung.requests.Load()-requests), 0)
+	s.expectEqual("requests to the ejected pod", int(hung.requests.Load()-requestsBefore), 0)
+	// Only one of the two variants also tests the recovery.
 	if clientsAbort {
 		hung.ignoresProbes.Store(false)
 		product.Until(s.t, "the pod gets requests again", func() bool {
-			return c.get("/recovered") == 200 && hung.requests.Load() > requests
+			return c.get("/recovered") == 200 && hung.requests.Load() > requestsBefore
 		})
 	}
 }
@@ -151,7 +157,7 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 // longPollsAndAbortsEjectNobody checks that pods which hold requests open are not ejected as long as they respond to probes.
 func longPollsAndAbortsEjectNobody(s *site) {
 	polled := s.startPod(s.hang)
-	s.addBreaker()
+	s.addBreaker() // the circuit breaker must not open either
 	s.routeToPods("", polled, s.startPod(s.hang))
 	for _, c := range s.clientsAcrossWorkers(8) {
 		c.send("/poll")
@@ -180,6 +186,7 @@ func podThatServesClientsIsNotEjected(s *site) {
 		return busy.inFlight.Load() > 0
 	})
 	product.Until(s.t, "the pod was probed several times", func() bool {
+		// Send two requests, so that both pods can get one.
 		first := c.get("/")
 		second := c.get("/")
 		return first == 200 && second == 200 && busy.probes.Load() >= 3
@@ -199,8 +206,8 @@ func breakerOpensForAHungService(s *site) {
 	})
 }
 
-// The test leaves the proxy 8 source ports for 14 WebSockets. The 6 failures are not the pod's fault, so they must not count against it.
-// It changes the package's network namespace, so it must not run in parallel with other tests.
+// The test leaves the proxy 8 source ports for 14 WebSockets. The 6 failures are not the pod's fault, so they must not count against the
+// pod. The test changes a sysctl of the package's network namespace, so it must not run in parallel with other tests.
 func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated())
 	const workers = 2
@@ -222,7 +229,7 @@ func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	product.AwaitText(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
 		return s.queryControlSocket("/v1/metrics")
 	})
-	const reason = "no-source-port"
+	const reason = "no-source-port" // the failure reason under which the route's metrics count these requests
 	product.AwaitText(t, reason+"=6", func() string { return s.queryControlSocket("/v1/metrics") })
 	s.expectEqual("ejections and failures", s.upstreamStat("ejections")+s.upstreamStat("failures"), 0)
 }

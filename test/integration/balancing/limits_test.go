@@ -10,12 +10,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// limitAnnotations returns Service annotations that limit the concurrent requests per pod. Excess requests wait in a queue of the
-// given size. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
-//
-// A site is one Ingress with its Service. routeToPods sets the Service's annotations and pods. A client is one connection: send writes a
-// request, readStatus waits for its response, and get does both. awaitRequests waits until a pod has received that many requests, and
-// awaitUpstreamStat waits for one of the proxy's own counts.
+// TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers. They use these helpers:
+//   - A site is one Ingress with its Service. s.routeToPods(annotations, pods...) sets the Service's annotations and pods.
+//   - s.startPod(handler) starts a backend. The handler s.respondAfter(release) responds only once the channel is closed.
+//   - A client is one connection. send writes a request, readStatus waits for its response, and get does both.
+//   - s.awaitRequests waits until a pod has received that many requests. s.awaitUpstreamStat waits for one of the proxy's counts.
+
+// limitAnnotations returns Service annotations that limit the concurrent requests per pod. Excess requests wait in a queue of the given
+// size.
 func limitAnnotations(perPod, queueSize int) string {
 	return fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "%d", headgate.io/queue-timeout: 1m`, perPod, queueSize)
 }
@@ -86,6 +88,7 @@ func abortedRequestsStillCount(s *site) {
 	clients[2].send("/")
 	clients[3].send("/")
 	s.awaitUpstreamStat("queued", 2)
+	// Close the two clients at the pod, and one of the two in the queue.
 	for _, c := range clients[:3] {
 		_ = c.Close()
 	}
@@ -93,7 +96,7 @@ func abortedRequestsStillCount(s *site) {
 	s.expectEqual("requests in flight", s.upstreamStat("inFlight"), 2)
 	close(release)
 	s.expectEqual("the client that waited", clients[3].readStatus(), 200)
-	s.expectEqual("requests at the pod", int(backendPod.requests.Load()), 3)
+	s.expectEqual("requests at the pod", int(backendPod.requests.Load()), 3) // the dropped request has never reached the pod
 	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 2)
 }
 
@@ -116,7 +119,7 @@ func abortedStreamFreesItsCapacity(s *site) {
 // for each worker to keep a connection, the proxy sends "Connection: close".
 func idleConnectionsStayWithinTheLimit(s *site) {
 	lowLimitPod := s.startPod(func(_ http.ResponseWriter, r *http.Request) {
-		wantConnectionClose := s.workers > 1
+		wantConnectionClose := s.workers > 1 // the gateway has 1 or 64 workers, and the limit below is 4
 		if r.Close != wantConnectionClose {
 			s.t.Errorf("the request has Connection: %q", r.Header.Get("Connection"))
 		}
@@ -167,6 +170,7 @@ func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	sockets.ingressAnnotations = waitAnHour
 	sockets.routeToPods("", sockets.startPod(acceptWebSocket))
 	for range 8 {
+		// Open more WebSockets than there are workers, so that nearly every worker gets one.
 		for _, c := range sockets.clientsAcrossWorkers(3 * g.workers / 2) {
 			sockets.expectEqual("a WebSocket", c.openWebSocket(), 101)
 		}

@@ -17,6 +17,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 
 func TestBalancing(t *testing.T) {
 	const clientsWait, clientsAbort = false, true // what the clients do while a pod hangs
+	// Each scenario gets its own site, which is a namespace with a Service and a hostname.
 	scenarios := map[string]func(*site){
 		"queue-order":      queueServesInOrderOfArrival,
 		"queue-load":       queueServesEverybodyUnderLoad,
@@ -38,7 +39,7 @@ func TestBalancing(t *testing.T) {
 			g := startGateway(t, workers, "upstreamKeepAlive: {timeout: 60s}") // some scenarios count idle connections
 			// The scenarios share one gateway, and an nginx reload would close their connections. So apply all settings that need a reload first.
 			g.preloadNginxSettings(t)
-			reloads := g.Status(t).Reloads
+			reloadsBefore := g.Status(t).Reloads
 			var wg sync.WaitGroup // the scenarios mostly wait, so they all run at once
 			for name, scenario := range scenarios {
 				wg.Go(func() {
@@ -46,8 +47,9 @@ func TestBalancing(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			if now := g.Settle(t).Reloads; !maps.Equal(now, reloads) {
-				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to preloadNginxSettings", reloads, now)
+			if reloadsAfter := g.Settle(t).Reloads; !maps.Equal(reloadsAfter, reloadsBefore) {
+				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to preloadNginxSettings",
+					reloadsBefore, reloadsAfter)
 			}
 		})
 	}

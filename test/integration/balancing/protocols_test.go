@@ -34,6 +34,7 @@ func TestHungPodsOfOtherProtocols(t *testing.T) {
 				s.routeToPods("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
 				// Keep sending requests until the error log reports the hung pod.
 				product.AwaitText(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
+					// Each request waits only 50 ms for its response.
 					c, _ := s.getWithShortTimeout("/")
 					_ = c.Close()
 					return product.ErrorLogs(g.Dir)
@@ -80,15 +81,16 @@ func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 		w.Header().Set("Content-Type", "text/"+r.URL.RawQuery+"; charset=utf-8")
 		_ = http.NewResponseController(w).Flush()
 		if r.URL.Path != "/stream" {
-			s.hang(w, r)
+			s.hang(w, r) // sends nothing more, until the proxy closes the connection
 			return
 		}
 		for range events {
-			s.respondAfter(sendEvent)(w, r) // only waits for the signal, and writes nothing
+			s.respondAfter(sendEvent)(w, r) // this handler only waits for the signal, and writes nothing
 			_, _ = io.WriteString(w, "data: x\n\n")
 			_ = http.NewResponseController(w).Flush()
 		}
 	})
+	// The pod is reachable in two ways: through this HTTPRoute as route.test, and through the site's Ingress as events.test.
 	_, port, _ := net.SplitHostPort(s.HTTP)
 	const gatewayAPIPrefix = "{apiVersion: gateway.networking.k8s.io/v1, "
 	s.Write("route.yaml",
@@ -98,6 +100,7 @@ func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 		gatewayAPIPrefix+`kind: HTTPRoute, metadata: {name: web, namespace: events},
  spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
 	s.routeToPods("", backendPod)
+	// startRequest sends a request, and waits until it has reached the pod.
 	startRequest := func(host, path string) *client {
 		before := backendPod.requests.Load()
 		c := s.newClient()
@@ -107,11 +110,11 @@ func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 		return c
 	}
 
-	// Before each event, wait until the proxy aborts another idle response (status 0). That response started later than the stream's
-	// pause, so the stream has then been idle for longer than the read timeout.
+	// The stream must be idle for longer than the read timeout before each event. To wait that long, the test starts another request whose
+	// response stays idle, and waits until the proxy aborts that response (status 0).
 	stream := startRequest("route.test", "/stream?event-stream")
 	s.expectEqual("another silent response", startRequest("route.test", "/?plain").readStatus(), 0)
-	s.reload(t)
+	s.reload(t) // reloads nginx
 	sendEvent <- struct{}{}
 	s.expectEqual("a silent event stream of an Ingress", startRequest("events.test", "/?event-stream").readStatus(), 0)
 	sendEvent <- struct{}{}

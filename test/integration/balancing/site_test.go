@@ -31,8 +31,8 @@ const (
 type gateway struct {
 	*product.Gateway
 	workers  int
-	settings string
-	reloads  int
+	settings string     // the gateway's headgate.yaml
+	reloads  int        // how often the method reload has been called
 	dialing  sync.Mutex // serializes clientsAcrossWorkers, which counts accepted connections
 }
 
@@ -73,7 +73,7 @@ type site struct {
 	*gateway
 	t    *testing.T
 	name string
-	// ingressAnnotations are entries of a YAML flow mapping.
+	// ingressAnnotations are the Ingress's annotations, as in "a: b, c: d". Set them before routeToPods.
 	ingressAnnotations string
 }
 
@@ -161,16 +161,17 @@ func (s *site) connect(network, address string) *client {
 
 func (s *site) newClient() *client { return s.connect("tcp", s.HTTP) }
 
-// clientsAcrossWorkers opens n connections, each to a different nginx worker if there are enough workers. Workers take turns at
-// accepting, so it keeps one connection out of every acceptsPerTurn.
+// clientsAcrossWorkers opens n connections, each to a different nginx worker if there are enough workers. Each worker accepts
+// acceptsPerTurn connections in a row. So the function opens many connections, and keeps only one out of every acceptsPerTurn.
 func (s *site) clientsAcrossWorkers(n int) []*client {
 	s.dialing.Lock()
 	defer s.dialing.Unlock()
 	var list []*client
 	for i := 1; len(list) < n; i++ {
 		c := s.newClient()
+		// Wait until a worker has accepted the connection. The request is for an unknown host, so that it reaches no pod.
 		unrouted := client{Conn: c.Conn, reader: c.reader, host: "unknown.test"}
-		unrouted.get("/") // waits until a worker has accepted the connection
+		unrouted.get("/")
 		if s.workers == 1 || i%acceptsPerTurn == 0 {
 			list = append(list, c)
 		} else {
@@ -185,7 +186,7 @@ func (c *client) send(path string, headers ...string) {
 	_, _ = fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\n\r\n", path, strings.Join(append(headers, "Host: "+c.host), "\r\n"))
 }
 
-// receive returns the status 0 if there is no complete response.
+// receive reads one response. It returns the status 0 and the error text if there is no complete response.
 func (c *client) receive() (status int, body string) {
 	response, err := http.ReadResponse(c.reader, nil)
 	if err != nil {
@@ -280,6 +281,7 @@ func (s *site) respondAfter(release <-chan struct{}) http.HandlerFunc {
 	}
 }
 
+// acceptWebSocket completes a WebSocket upgrade, and keeps the connection open until the proxy closes it.
 func acceptWebSocket(w http.ResponseWriter, _ *http.Request) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

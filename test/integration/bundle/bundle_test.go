@@ -80,6 +80,7 @@ func TestSupportBundleContainsNoSecrets(t *testing.T) {
 	client := selfSigned("client") // the gateway presents this certificate to its backends ("peers")
 	gossipSecret := gossip.NewSecret()
 	g := product.NewGateway(t, "")
+	// Nothing listens at the Service's only endpoint, so requests fail.
 	g.Write("objects.yaml", secretManifest("tls", server), secretManifest("to-peers", client),
 		ingressManifest+product.Service{Name: "web", Namespace: "shop", Port: 443}.At(product.FreeAddress(t)))
 	product.Replace(t, g.Path("gossip.key"), gossipSecret.Reveal()+"\n")
@@ -93,7 +94,7 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	// Wait only for readiness. The status stays degraded, because the test does not start the process that manages virtual IPs.
 	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 
-	const token, password = "token-in-a-query-1", "cGFzc3dvcmQtb2YtYS1jbGllbnQ="
+	const token, password = "token-in-a-query-1", "cGFzc3dvcmQtb2YtYS1jbGllbnQ=" // the password is base64, as in an Authorization header
 	sendFailingRequest(t, g.HTTP, token, password)
 	defaultKey, err := os.ReadFile(g.Path("state/default.key"))
 	product.Must(t, err)
@@ -148,7 +149,7 @@ func createSupportBundle(t *testing.T, g *product.Gateway) map[string]string {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the bundle: %v, %v", info, err)
 	}
-	f, err := os.Open(archivePath) // the test chose this path
+	f, err := os.Open(archivePath)
 	product.Must(t, err)
 	defer func() { _ = f.Close() }()
 	zipped, err := gzip.NewReader(f)

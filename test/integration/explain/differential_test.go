@@ -28,7 +28,8 @@ kind: Service
 metadata: {name: empty}
 spec: {ports: [{port: 80}]}
 `)
-	for _, i := range []struct{ name, annotations, tls, host, paths string }{
+	// Each entry of paths is "PATHTYPE PATH SERVICE". The Service "empty" has no endpoints, and "nobody" does not exist.
+	for _, site := range []struct{ name, annotations, tls, host, paths string }{
 		{
 			name: "plain", host: "plain.test",
 			paths: "Prefix / root, Exact /exact one, Prefix /one one, Prefix /one/two two, Prefix /sla/sh/ three, Prefix /empty empty, " +
@@ -56,7 +57,7 @@ spec: {ports: [{port: 80}]}
 		{name: "fixed", host: "fixed.test", annotations: `rewrite-target: "/fixed path"`, paths: "Prefix /any one"},
 		{name: "wild", host: "*.wild.test", paths: "Prefix / wild"},
 	} {
-		b.WriteString(ingressYAML(i.name, i.annotations, i.tls, i.host, i.paths))
+		b.WriteString(ingressYAML(site.name, site.annotations, site.tls, site.host, site.paths))
 	}
 	return b.String()
 }
@@ -84,6 +85,7 @@ func ingressYAML(name, annotations, tls, host, paths string) string {
 	return b.String()
 }
 
+// catchAll is an Ingress without a host, which serves /any on all unknown hosts.
 const catchAll = `
 ---
 apiVersion: networking.k8s.io/v1
@@ -120,10 +122,11 @@ var (
 	}
 )
 
-// drawMostlyUsual picks a random value. It picks from odd about once in n times, and otherwise from usual.
+// drawMostlyUsual picks a random value. It picks from odd about once in n times, and otherwise from usual. label names the value in rapid's
+// report of a failure.
 func drawMostlyUsual(rt *rapid.T, label string, n int, usual, odd []string) string {
 	if rapid.IntRange(1, n).Draw(rt, label+" is odd") == n {
-		usual = odd
+		usual = odd // draw from the odd values this time
 	}
 	return rapid.SampledFrom(usual).Draw(rt, label)
 }
@@ -141,6 +144,7 @@ func drawRequest(rt *rapid.T, overTLS bool) request {
 	if length != "" {
 		r.header = append(r.header, "Content-Length: "+length)
 	}
+	// The length of 300 MB is only announced. The request does not carry such a body.
 	if n, err := strconv.Atoi(length); err == nil && n <= 2_000_000 {
 		r.body = strings.Repeat("b", n)
 	}
@@ -157,7 +161,7 @@ func drawTarget(rt *rapid.T, host string) string {
 		if i > 0 {
 			path += "/"
 		}
-		// Keep invalid segments rare: only one of the odd candidates can be invalid.
+		// Keep invalid segments rare. A segment is odd once in 3 times, and possiblyBad is then only one more of the odd candidates.
 		possiblyBad := drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)
 		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, possiblyBad))
 	}
@@ -210,6 +214,7 @@ func TestExplainMatchesRealResponses(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
 						// rapid runs this function 100 times. That is too few for the rarest outcome (1 request in 220), so send 6 requests per run.
 						for range 6 {
+							// compare checks one request, and returns the kind of its outcome.
 							outcomeCounts[g.compare(rt, t.Context(), drawRequest(rt, overTLS))]++
 						}
 					})
@@ -218,6 +223,7 @@ func TestExplainMatchesRealResponses(t *testing.T) {
 		})
 	}
 	t.Logf("outcomes: %v", outcomeCounts)
+	// The random requests must have covered each kind of outcome. The capitalized names are the reasons of failures.
 	for _, kind := range []string{
 		"backend", "rewritten", "redirect", "Refused", "HostNotFound", "PathNotFound", "RouteUnavailable", "NoEndpoints", "BodyTooLarge",
 	} {
@@ -249,7 +255,7 @@ func (g *gateway) compare(t tester, ctx context.Context, r request) string {
 		predicted.subject = explanation.Certificate.Subject
 	}
 	if explanation.Outcome == explain.Backend {
-		predicted.status = 200
+		predicted.status = 200                                 // the test's backends always respond with 200
 		name := strings.Split(explanation.Upstream.ID, "/")[1] // the ID is "namespace/service/port"
 		predicted.backend = &receivedRequest{Name: name, Method: explanation.Sent.Method, URI: explanation.Sent.URI, Host: explanation.Sent.Host}
 	}

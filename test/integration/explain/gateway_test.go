@@ -121,7 +121,7 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 	var e explain.Explanation
 	question := explain.Query{
 		URL: scheme + "://" + r.sni + ":" + port, Method: r.method, Target: r.target, Client: "127.0.0.1",
-		Header: append(r.header, "Connection: close"),
+		Header: append(r.header, "Connection: close"), // send adds the same header
 	}
 	err := admin.Call(ctx, g.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: question}, &e)
 	return e, err
@@ -149,6 +149,7 @@ func startBackend(t *testing.T, name string) (address string) {
 	return l.Addr().String()
 }
 
+// echoRequest reads one request, and responds with a receivedRequest as JSON in the header X-Received.
 func echoRequest(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))

@@ -46,8 +46,8 @@ var (
 	serviceURL = regexp.MustCompile(`://([\w-]+)\.([\w-]+)\.svc[\w.]*(?::(\d+))?`)
 )
 
-// startServices starts an echo server on podIP for each Service that the test case defines or that the converted objects (output)
-// reference. A defined Service keeps its ports. Other Services get the ports that are referenced.
+// startServices starts an echo server on podIP for each Service that the test case defines, or that the converted objects (output)
+// reference. A Service that is defined with ports keeps them. Other Services get the ports that the objects reference.
 func startServices(t *testing.T, testCase *conversionCase, output []manifests.Raw, podIP string) (all []echoService) {
 	defined := map[snapshot.Key]*corev1.Service{}
 	for _, o := range slices.Concat(testCase.input, output) {
@@ -60,11 +60,12 @@ func startServices(t *testing.T, testCase *conversionCase, output []manifests.Ra
 	}
 	needed := referencedServices(output)
 	for _, o := range output {
-		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints
+		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints, so it needs no echo server
 			delete(needed, o.Key)
 			delete(defined, o.Key)
 		}
 	}
+	// A definition replaces the Service that was built from the references.
 	for key, s := range defined {
 		if len(s.Spec.Ports) == 0 && needed[key] != nil {
 			s.Spec.Ports = needed[key].Spec.Ports
@@ -88,7 +89,8 @@ func referencedServices(objects []manifests.Raw) map[snapshot.Key]*corev1.Servic
 		matches := slices.Concat(backendRef.FindAllStringSubmatch(text, -1), serviceURL.FindAllStringSubmatch(text, -1))
 		for _, match := range matches {
 			name, namespace, portText := match[1], match[2], match[3]
-			if name == framework.ClosedPolicy { // TCP, UDP and TLS routes reference this missing Service in order to fail closed
+			// To fail closed, TCP, UDP and TLS routes reference a Service of this name. That Service must stay missing.
+			if name == framework.ClosedPolicy {
 				continue
 			}
 			number, _ := strconv.Atoi(cmp.Or(portText, "80"))
@@ -168,6 +170,7 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
 	go func() { _ = server.Serve(newOptionalTLSListener(listener, config)) }() // it ends with Close
+	// Reply to each UDP datagram with the Service's name.
 	go func() {
 		for {
 			_, client, err := datagrams.ReadFrom(make([]byte, 256))
@@ -181,6 +184,7 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	return netip.MustParseAddrPort(listener.Addr().String())
 }
 
+// echoHandler is the HTTP handler of the backend with this name; see startEcho. jwks is the JWK Set that it serves.
 func echoHandler(name, jwks string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		for header, value := range map[string]string{"Backend": name, "Path": r.RequestURI, "Host": r.Host, "Protocol": r.Proto} {

@@ -41,10 +41,11 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	}
 
 	// Let headgate write the status of the Ingresses. Then move each class's clients over, and stop its old gateway.
-	admin.setStatusEnabled("false", "true") // from false to true
+	admin.setStatusEnabled("false", "true") // changes status.enabled in headgate.yaml from false to true
 	admin.restart()
 	for i, load := range loads {
 		c := load.class
+		// plain0 is one of the site's Ingresses.
 		product.Until(t, "the status has the address of class "+c.name, func() bool {
 			return slices.Equal(admin.statusAddresses(c.prefix+"plain0"), []string{c.newAddress})
 		})
@@ -53,8 +54,8 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 		load.switchDNSTo(t, c.newAddress) // waits for more requests, now without the old gateway
 	}
 
-	// An internal Ingress that is created after the move stays internal.
-	// The site has the Ingresses plain0 to plain9 of the kind "plain", so add plain10.
+	// An internal Ingress that is created after the move must be served only on the internal address. The site has the Ingresses plain0 to
+	// plain9 of the kind "plain", so add plain10.
 	plainKind := kinds[0]
 	const unusedIndex = ingressesPerKind
 	admin.cluster.Apply(t, plainKind.ingress(internal, unusedIndex))

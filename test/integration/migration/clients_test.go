@@ -20,7 +20,7 @@ type visit struct {
 	kind
 }
 
-// siteVisits returns one visit for each Ingress of the test cluster.
+// siteVisits returns one visit for each Ingress of the test cluster. Each kind has a URL template (request) with the placeholder HOST.
 func siteVisits() (visits []visit) {
 	for i := range ingressesPerKind {
 		for _, k := range kinds {
@@ -85,7 +85,7 @@ func (c *clients) sendNextRequest(transports map[string]*http.Transport) {
 	c.inFlight[address]++
 	c.mu.Unlock()
 	v := c.visits[n%len(c.visits)]
-	v.name = c.class.prefix + v.name // the response must come from a pod of this IngressClass
+	v.name = c.class.prefix + v.name // the names of this IngressClass's pods start with its prefix
 	err := checkResponse(transports[address], v.url, v.kind)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,14 +117,14 @@ func (c *clients) switchDNSTo(t *testing.T, address string) {
 	t.Helper()
 	c.mu.Lock()
 	c.dnsAddress = address
-	goal := c.completed[address] + 2*len(c.visits)
+	wantCompleted := c.completed[address] + 2*len(c.visits)
 	c.mu.Unlock()
 	product.Until(t, "the clients use "+address, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		totalInFlight := c.inFlight[c.class.oldAddress] + c.inFlight[c.class.newAddress]
 		otherAddressIsIdle := totalInFlight == c.inFlight[address]
-		return c.completed[address] >= goal && otherAddressIsIdle
+		return c.completed[address] >= wantCompleted && otherAddressIsIdle
 	})
 }
 

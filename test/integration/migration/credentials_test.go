@@ -21,7 +21,7 @@ var authorities sync.Map
 
 // authority returns the test CA with this name, and creates it on first use. The private keys of some CAs also sign JWTs.
 func authority(t *testing.T, name string) *tls.Certificate {
-	c, _ := authorities.LoadOrStore(name, product.Issue(t, nil, name))
+	c, _ := authorities.LoadOrStore(name, product.Issue(t, nil, name)) // with no issuer and no hosts, Issue creates a self-signed CA
 	return c.(*tls.Certificate)
 }
 
@@ -39,14 +39,14 @@ func certificateManifests(t *testing.T, lines string) (manifests string) {
 		metadata["name"] = name
 		secret := framework.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
 		if len(fields) > 1 {
-			c := product.Issue(t, authority(t, "servers"), name, fields[1:]...)
+			certificate := product.Issue(t, authority(t, "servers"), name, fields[1:]...)
 			secret["type"] = "kubernetes.io/tls"
-			secret["data"] = framework.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
+			secret["data"] = framework.Map{"tls.crt": product.CertificatePEM(certificate), "tls.key": product.KeyPEM(certificate)}
 		} else {
-			text := product.CertificatePEM(authority(t, name))
-			secret["data"] = framework.Map{"ca.crt": text}
+			caPEM := product.CertificatePEM(authority(t, name))
+			secret["data"] = framework.Map{"ca.crt": caPEM}
 			manifests += yamlDocument(t, framework.Map{
-				"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)},
+				"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(caPEM)},
 			})
 		}
 		manifests += yamlDocument(t, secret)

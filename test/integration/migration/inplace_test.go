@@ -71,6 +71,7 @@ func installTraefikCRDs(t *testing.T, cluster *apiserver.Cluster) {
 	}
 }
 
+// installCharts installs the three charts, and starts a pod for each.
 func (m *inPlaceMigration) installCharts() {
 	for i, name := range []string{"shop", "wiki", "api"} {
 		m.upgrade(name, nil)
@@ -95,7 +96,8 @@ func renderChart(t *testing.T, chart string, overrides map[string]string) string
 	return manifests.String()
 }
 
-// fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would.
+// fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would. It overrides two settings of the old
+// gateway that imitate ingress-nginx: $upstream, which only the access log uses, and the hiding of X-Powered-By.
 func (m *inPlaceMigration) fakeTraefikSite() site {
 	s := site{class: traefikClass, certificate: m.certificate}
 	for host, location := range map[string]string{
@@ -129,37 +131,41 @@ var refusedWiki = visit{"https://wiki.example.test/", kind{status: 403, tls: tru
 func (m *inPlaceMigration) runMigration() {
 	t := m.t
 	m.setPublished("shop", oldAddress)
-	before := m.ingressVersions()
+	versionsBefore := m.ingressVersions()
 	load := startVisits(t, traefikClass, append(slices.Clone(chartVisits), refusedWiki))
 	// switchDNSTo sends the clients' new requests to an address, and waits until each visit has been made there twice.
 	load.switchDNSTo(t, oldAddress)
 
-	// migrate exits with 1, because it has to copy the Ingress and IngressRoute of the chart "api". Upgrades will not update those copies.
+	// migrate exits with 1, because it has to copy the Ingress and the IngressRoute of the chart "api". Upgrades will not update those copies.
+	// The report counts these two objects as "different", and the Ingresses of the other two charts as "alike".
 	m.assertContains(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // creates the namespace of the new Gateway
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/objects.yaml")))
 	m.install(newAddress)
 	m.assertContains(m.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "traefik"), " alike, 0 different")
-	if now := m.ingressVersions(); !maps.Equal(now, before) {
-		t.Errorf("an Ingress or its status changed while headgate ran beside Traefik: the versions were %v, and are %v", before, now)
+	if now := m.ingressVersions(); !maps.Equal(now, versionsBefore) {
+		t.Errorf("an Ingress or its status changed while headgate ran beside Traefik: the versions were %v, and are %v", versionsBefore, now)
 	}
 
 	m.takeOver()
 	product.Until(t, "the status names headgate", func() bool { return slices.Equal(m.statusAddresses("shop"), []string{newAddress}) })
 	load.switchDNSTo(t, newAddress)
 	m.old.stop()
+	// A chart upgrade adds a host, which headgate must serve without another migration.
 	m.upgrade("shop", map[string]string{"secondHost": "outlet.example.test"})
 	m.awaitResponse(visit{"http://outlet.example.test/", kind{name: "shop", status: 200}})
 	load.switchDNSTo(t, newAddress) // the address is unchanged; this only waits for more visits after the upgrade
 	load.finish(t)
 
-	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again.
+	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again. The new network contains the
+	// client.
 	m.upgrade("wiki", map[string]string{"office": "192.0.2.0/24"})
 	m.awaitResponse(visit{refusedWiki.url, kind{status: 503}})
 	m.takeOver()
 	m.awaitResponse(visit{refusedWiki.url, kind{name: "wiki", status: 200}})
 }
 
+// migrate runs `headgate migrate --in-place`, which must exit with exitCode, and returns its report.
 func (m *inPlaceMigration) migrate(exitCode int, flags ...string) string {
 	args := []string{"migrate", "--in-place", "--kubeconfig", m.cluster.KubeconfigPath, "--set", "publish.addresses=" + newAddress}
 	return m.runCLI(exitCode, append(args, flags...)...)

@@ -12,11 +12,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// laterEdit is a change to Traefik's objects after `headgate migrate --in-place`. That command serves ("adopts") an existing Ingress
-// if it can, and otherwise converts it into a copy. If a later edit restricts access in a way that headgate cannot follow, the route
-// must fail closed with a 500 or 503. Each edit uses its own hostname.
+// laterEdit is a change to Traefik's objects after `headgate migrate --in-place`. After that command, headgate serves ("adopts") an
+// existing Ingress if it can. Otherwise, the command converts the Ingress, and headgate serves the converted copy. If a later edit
+// restricts access in a way that headgate cannot follow, the route must fail closed with a 500 or 503. Each edit uses its own hostname.
 type laterEdit struct {
-	// These manifests exist during the migration, are applied after it, and are deleted after it, respectively.
+	// The manifests in before exist during the migration. Afterwards, the test applies those in applied, and deletes those in deleted.
 	before, applied, deleted string
 	// request is "NAME/PATH", short for https://NAME.example.test/PATH.
 	request string
@@ -52,6 +52,7 @@ spec:
 `, name, annotation, host, path)
 }
 
+// ingressRoute returns a Traefik IngressRoute with one middleware. hostAndPath has the same form as for traefikIngress.
 func ingressRoute(name, hostAndPath, middleware string) string {
 	host, path, _ := strings.Cut(hostAndPath, "/")
 	return traefikObject("IngressRoute", name, fmt.Sprintf("routes: [{kind: Rule, match: 'Host(`%s.example.test`) && PathPrefix(`/%s`)', "+
@@ -61,8 +62,10 @@ func ingressRoute(name, hostAndPath, middleware string) string {
 // editsOfRoutes returns the edits that involve no gateway-wide access control. The Middleware "staff" requires a password, and "hsts"
 // forces the migration to copy an Ingress.
 func editsOfRoutes() []laterEdit {
+	// Both functions return an Ingress for NAME.example.test. copied also takes further middlewares.
 	adopted := func(name string) string { return traefikIngress(name, name) }
 	copied := func(name string, more ...string) string { return traefikIngress(name, name, append(more, "hsts")...) }
+	// This IngressRoute refers to a Middleware that does not exist.
 	inOtherNamespace := strings.Replace(ingressRoute("stranger", "other/admin", "missing"), "namespace: shop", "namespace: default", 1)
 	return []laterEdit{
 		// The original of a copy is restricted, deleted or moved to another path.
@@ -128,21 +131,22 @@ func TestLaterEdits(t *testing.T) {
 	// Before Traefik is removed, the migration guide turns off followOldGateway. A copy is then served even if its original is deleted.
 	product.Replace(t, m.edge.Config, strings.Replace(product.Read(t, m.edge.Config), "followOldGateway: true", "", 1))
 	m.runCLI(exitSuccess, "reload")
-	m.awaitStatus(newAddress, "deleted/", 200)
+	m.awaitStatus(newAddress, "deleted/", 200) // this request got 500 above, after its original Ingress was deleted
 }
 
-// migrateBefore creates the initial objects of the edits, and adds arguments to Traefik's Deployment. It then runs the migration,
+// migrateBefore creates the initial objects of the edits, and adds traefikArguments to Traefik's Deployment. It then runs the migration,
 // which must exit with exitCode, and starts headgate.
-func (m *inPlaceMigration) migrateBefore(edits []laterEdit, exitCode int, arguments ...string) {
+func (m *inPlaceMigration) migrateBefore(edits []laterEdit, exitCode int, traefikArguments ...string) {
 	t := m.t
 	deployments := m.cluster.Client.AppsV1().Deployments("shop")
 	deployment, err := deployments.Get(t.Context(), "traefik", metav1.GetOptions{})
 	product.Must(t, err)
 	container := &deployment.Spec.Template.Spec.Containers[0]
-	container.Args = append(container.Args, arguments...)
+	container.Args = append(container.Args, traefikArguments...)
 	_, err = deployments.Update(t.Context(), deployment, metav1.UpdateOptions{})
 	product.Must(t, err)
 
+	// All edits share these objects: the Service app with one pod, the two Middlewares, and the password file of "staff".
 	objects := product.Service{Name: "app", Namespace: "shop"}.At(startPod(t, "10.244.2.9:8080", "app")) +
 		traefikObject("Middleware", "hsts", "headers: {stsSeconds: 100}") + traefikObject("Middleware", "staff", "basicAuth: {secret: users}") +
 		"---\n{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: shop}, " +
@@ -164,7 +168,8 @@ func (m *inPlaceMigration) migrateBefore(edits []laterEdit, exitCode int, argume
 
 // applyAndCheckEdits makes the edits, and checks headgate's responses.
 func (m *inPlaceMigration) applyAndCheckEdits(edits []laterEdit) {
-	// The harmless edits are at the end of the list. They are made first and checked last, so headgate has seen them by then.
+	// The harmless edits, which must change no response, are at the end of the list. Make them first and check them last. Once the other edits
+	// show their effect, headgate has certainly seen the harmless ones too.
 	for _, e := range slices.Backward(edits) {
 		m.cluster.Apply(m.t, e.applied)
 		m.cluster.Delete(m.t, e.deleted)

@@ -40,21 +40,23 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 	admin := &operator{t: t, cluster: apiserver.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
 	admin.cluster.Apply(t, product.Read(t, "testdata/controller.yaml")+site.manifests)
 	load := startClients(t, nginxClass)
-	load.switchDNSTo(t, oldAddress)
+	load.switchDNSTo(t, oldAddress) // waits until the clients have requested the whole site from the old gateway
 
+	// The first argument of runCLI is the expected exit code.
 	report := admin.runCLI(0, "migrate", "ingress-nginx", "--kubeconfig", admin.cluster.KubeconfigPath,
 		"--set", "publish.addresses="+newAddress)
 	admin.assertContains(report, "60 Ingresses: 60 alike")
 	admin.install(newAddress)
-	// Each path is requested over HTTP and HTTPS. The 280 requests are two paths for each prefix rule and four for each regex rule. The
-	// 120 are one path from the access log for each Ingress. The pods send a random X-Nonce header, which the report must mention
-	// without counting it as a difference.
+	// The first comparison derives 140 paths from the rules: two for each of the 50 prefix rules, and four for each of the 10 regex rules. The
+	// second comparison takes 60 paths from the access log, one for each Ingress. Each path is requested over HTTP and HTTPS, which makes 280
+	// and 120 requests. The pods send a random X-Nonce header, which the report must mention without counting it as a difference.
 	admin.assertContains(admin.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
 	admin.checkCompareFindsDifference()
 	if addresses := admin.statusAddresses("plain0"); len(addresses) > 0 {
 		t.Errorf("headgate wrote %v into the status while it ran side by side", addresses)
 	}
 
+	// Move to headgate: change status.enabled from false to true, and then switch the clients.
 	admin.setStatusEnabled("false", "true")
 	admin.restart()
 	product.Until(t, "the status names headgate", func() bool { return slices.Equal(admin.statusAddresses("plain0"), []string{newAddress}) })
@@ -65,6 +67,7 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 	admin.restart()
 	load.switchDNSTo(t, oldAddress)
 
+	// Move to headgate again, and stop the old gateway.
 	load.switchDNSTo(t, newAddress)
 	admin.old.stop()
 	load.switchDNSTo(t, newAddress) // waits for more requests, now without the old gateway
@@ -136,13 +139,15 @@ func (o *operator) runCLI(wantExitCode int, args ...string) string {
 	if cmd.ProcessState.ExitCode() != wantExitCode {
 		o.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, wantExitCode, out, &errOut)
 	}
-	if strings.Contains(string(out)+errOut.String(), querySecret) { // The clients send this value in a query string.
+	// The clients send the value querySecret in a query string. No command may print it.
+	if strings.Contains(string(out)+errOut.String(), querySecret) {
 		o.t.Errorf("headgate %s printed the value of a query:\n%s%s", args, out, &errOut)
 	}
 	return string(out)
 }
 
-// stopProxy makes nginx stop at the end of the test. As under systemd, nginx has so far outlived each restart of the daemon.
+// stopProxy arranges for nginx to stop at the end of the test. By default, nginx outlives the daemon, as it does under systemd. So
+// stopProxy restarts the daemon with a flag that makes it stop nginx when the daemon itself is stopped.
 func (o *operator) stopProxy() {
 	o.edge.Stop()
 	o.edge.Start("--stop-proxy-with-daemon")
@@ -164,9 +169,9 @@ func (o *operator) checkCompareFindsDifference() {
 	t := o.t
 	t.Helper()
 	redirecting := kind{name: "plain", annotations: "nginx.ingress.kubernetes.io/temporal-redirect: https://example.test/"}
-	const unusedIndex = ingressesPerKind // The new Ingress is plain10.
+	const unusedIndex = ingressesPerKind // The site has plain0 to plain9, so the new Ingress is plain10.
 	o.cluster.Apply(t, redirecting.ingress(nginxClass, unusedIndex))
-	host := kinds[0].host(unusedIndex)
+	host := kinds[0].host(unusedIndex) // kinds[0] is the kind "plain"
 	product.Eventually(t, func() error {
 		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})

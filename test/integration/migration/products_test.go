@@ -38,6 +38,7 @@ import (
 // headgate.yaml share one gateway, so each case with different settings adds the time to start one.
 func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 	startEcho(t, "127.0.0.1:9001", snapshot.Key{Name: "fixed"})
+	// Read the cases of all products, and run their backends on 127.0.0.1.
 	for _, cases := range groupBySettings(readCases(t, "*", "127.0.0.1")) {
 		t.Run(cases[0].namespace, func(t *testing.T) {
 			serveCases(t, cases)
@@ -46,6 +47,7 @@ func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 					if mismatches := r.sendAndCompare(t, c.gatewayAddressFor(t, r), r.want); mismatches != "" {
 						t.Errorf("%s: %s:%s", c.file, r.line, mismatches)
 					}
+					// A request's line can also name a finding that the converter's report must contain.
 					if !c.hasFinding(r.wantFinding) {
 						t.Errorf("%s: %s: the report has only %v", c.file, r.line, c.findings)
 					}
@@ -81,7 +83,7 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 		}
 		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificateManifests(t, parts["certificates"]))
 		result := convertManifests(t, c.namespace, input)
-		// The conversion must be idempotent.
+		// The conversion must be idempotent: a second run that also reads the output of the first must give the same objects.
 		again := convertManifests(t, c.namespace, input, result.Objects, result.Secrets)
 		if !bytes.Equal(result.Objects, again.Objects) || !bytes.Equal(result.Secrets, again.Secrets) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
@@ -89,6 +91,7 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 		c.input = splitManifests(t, file, input)
 		c.requests = readRequests(parts["requests"])
 		c.settings = settingsOf(t, result)
+		// Collect the general findings of the report, and the findings about each route.
 		c.findings = result.Findings
 		for _, route := range result.Routes {
 			c.findings = append(c.findings, route.Findings...)
@@ -97,7 +100,7 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 			result.Objects = append(result.Objects, yamlDocument(t, c.parseObject(t, later).Copy())...)
 		}
 		c.services = startServices(t, c, splitManifests(t, file, result.Objects), podIP)
-		c.buildManifests(t, result, fmt.Sprintf("127.1.%d.", i))
+		c.buildManifests(t, result, fmt.Sprintf("127.1.%d.", i)) // each case has its own loopback addresses for its Gateways
 		all = append(all, c)
 	}
 	return all
@@ -146,8 +149,9 @@ var (
 	poolRequest = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
 )
 
-// buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes
-// the GatewayClass and the pool annotations, and gives each Gateway a fixed address that starts with addressPrefix.
+// buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes the
+// GatewayClass, because serveCases adds one for all cases. It also removes the pool annotations, and instead gives each Gateway a fixed
+// address that starts with addressPrefix.
 func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, addressPrefix string) {
 	text := gatewayClass.ReplaceAllString(string(result.Objects), "")
 	text = poolRequest.ReplaceAllString(text, "")
@@ -155,7 +159,7 @@ func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, ad
 		address := fmt.Sprint(addressPrefix, len(c.gateways)+1)
 		name := gatewayStart.FindStringSubmatch(start)[1]
 		c.gateways[name] = address
-		if len(c.gateways) == 1 {
+		if len(c.gateways) == 1 { // this is the first Gateway
 			c.gateways[""] = address
 		}
 		return start + "  addresses: [{value: " + address + "}]\n"
@@ -212,21 +216,22 @@ func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 	objects := []string{
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}",
 	}
-	var plain, secure []string
+	var httpListeners, httpsListeners []string
 	for _, c := range cases {
 		objects = append(objects, c.objects)
 		for name, address := range c.gateways {
-			if name != "" {
-				plain = append(plain, address+":80")
-				secure = append(secure, address+":443")
+			if name != "" { // the key "" only repeats the first Gateway's address
+				httpListeners = append(httpListeners, address+":80")
+				httpsListeners = append(httpsListeners, address+":443")
 			}
 		}
 	}
+	// Take the generated settings, and replace the listeners. The empty sections are there in case the settings do not have them.
 	settings := map[string]any{"listeners": framework.Map{}, "upstreams": framework.Map{}}
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
 	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)
-	listeners["http"] = plain
-	listeners["https"] = secure
+	listeners["http"] = httpListeners
+	listeners["https"] = httpsListeners
 	// The backends listen on loopback or, in tests with a real API server, on podAddress.
 	upstreams["allowLoopback"] = true
 	upstreams["allow"] = []string{podAddress + "/32"}
@@ -237,6 +242,7 @@ func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 	return g
 }
 
+// gatewayAddressFor returns the address of the Gateway that the request's option "gateway" names, or else of the first Gateway.
 func (c *conversionCase) gatewayAddressFor(t *testing.T, r request) string {
 	address := c.gateways[r.options["gateway"]]
 	if address == "" {

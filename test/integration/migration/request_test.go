@@ -77,6 +77,7 @@ func readRequests(text string) (all []request) {
 			wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2],
 		}
 		for _, field := range fields[2:] {
+			// An option has the form name=value. A header may contain "=" too, but only after its colon.
 			if name, value, found := strings.Cut(field, "="); found && !strings.Contains(name, ":") {
 				r.options[name] = value
 			} else {
@@ -90,9 +91,10 @@ func readRequests(text string) (all []request) {
 
 // sendAndCompare sends the request to a gateway, and describes how the response differs from the wanted one. It returns "" if they match.
 func (r request) sendAndCompare(t *testing.T, address, wanted string) (mismatches string) {
-	var got func(name string) string
+	var got func(name string) string // looks up a part of the response, such as "status"
 	var err error
-	// Retry only a request with a JWT that gets an unexpected 503, because the gateway may not have the issuer's keys yet.
+	// The callback runs only once, unless a request with a JWT gets an unexpected 503. The gateway may then not have the issuer's keys yet, so
+	// the request is repeated.
 	_ = product.Poll(product.WaitTimeout, func() error { // after a timeout, the last response is checked below
 		got, err = r.send(t, address)
 		if err == nil && tokenPlaceholder.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
@@ -106,7 +108,7 @@ func (r request) sendAndCompare(t *testing.T, address, wanted string) (mismatche
 	case err != nil:
 		return " " + err.Error()
 	}
-	for _, want := range splitWords("status=" + wanted) {
+	for _, want := range splitWords("status=" + wanted) { // wanted starts with the status, as in "200 backend=api"
 		if name, value, _ := strings.Cut(want, "="); got(name) != value {
 			mismatches += fmt.Sprintf(" %s is %q", name, got(name))
 		}
@@ -139,7 +141,8 @@ var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS1
 
 func (r request) tlsConfig(t *testing.T) *tls.Config {
 	version := versions[r.options["tls"]]
-	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // cases check it with certificate=NAME
+	// The client verifies no certificate. A case can check the server's certificate with certificate=NAME instead.
+	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true}
 	if name, given := r.options["sni"]; given {
 		config.ServerName = cmp.Or(name, "127.0.0.1") // Go sends no SNI for an IP address
 	}

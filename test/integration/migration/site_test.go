@@ -29,7 +29,7 @@ type kind struct {
 	tls             bool
 	serverBlockBody string // body of the nginx server block; PASS is replaced by a proxy_pass directive
 	request         string // URL; HOST is replaced by the Ingress's hostname
-	status          int
+	status          int    // the expected status of that request
 }
 
 var kinds = []kind{
@@ -57,6 +57,7 @@ const (
 	querySecret = "hunter2"
 )
 
+// host returns the hostname of the i-th Ingress of this kind, such as "plain3.example.test".
 func (k kind) host(i int) string { return fmt.Sprintf("%s%d.example.test", k.name, i) }
 
 // class is an IngressClass that is migrated from a controller at oldAddress to headgate at newAddress. The names of its Ingresses and
@@ -72,12 +73,12 @@ var nginxClass = class{name: "nginx", oldAddress: oldAddress, newAddress: newAdd
 
 // ingress returns the manifest of the i-th Ingress of this kind. For example, "plain3" routes plain3.example.test to the Service "plain".
 func (k kind) ingress(c class, i int) string {
-	pathType, certificate := "Prefix", ""
+	pathType, tlsEntry := "Prefix", ""
 	if k.path != "" {
 		pathType = "ImplementationSpecific"
 	}
 	if k.tls {
-		certificate = "{hosts: [" + k.host(i) + "], secretName: " + c.prefix + "wildcard}"
+		tlsEntry = "{hosts: [" + k.host(i) + "], secretName: " + c.prefix + "wildcard}"
 	}
 	return fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
@@ -87,13 +88,13 @@ spec:
   ingressClassName: %s
   tls: [%s]
   rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %[1]s, port: {number: 80}}}}]}}]
-`, c.prefix+k.name, i, k.annotations, c.name, certificate, k.subdomain+k.host(i), cmp.Or(k.path, "/"), pathType)
+`, c.prefix+k.name, i, k.annotations, c.name, tlsEntry, k.subdomain+k.host(i), cmp.Or(k.path, "/"), pathType)
 }
 
 // site describes the applications of one class twice: as manifests for headgate, and as nginx server blocks for the old gateway.
 type site struct {
 	class              class
-	manifests, servers string
+	manifests, servers string // the Kubernetes manifests, and the nginx server blocks
 	certificate        *tls.Certificate
 }
 
@@ -106,7 +107,9 @@ func startSite(t *testing.T, c class) site {
 	for n, k := range kinds {
 		pod := startPod(t, fmt.Sprintf("10.244.%d.%d:8080", c.podNetwork, n+1), c.prefix+k.name)
 		s.manifests += product.Service{Name: c.prefix + k.name, Namespace: "shop"}.At(pod)
-		certificate := "fake" // like ingress-nginx, the old gateway presents a placeholder certificate for hosts without TLS
+		// certificate names a PEM file that startOldGateway writes. Like ingress-nginx, the old gateway presents a placeholder certificate for
+		// hosts without TLS.
+		certificate := "fake"
 		if k.tls {
 			certificate = "wildcard"
 		}
@@ -122,8 +125,8 @@ func startSite(t *testing.T, c class) site {
 	return s
 }
 
-// startPod starts a backend that echoes its name and the request in the response body. Its cookie and its X-Nonce header differ in
-// each response, as in a real application.
+// startPod starts a backend that echoes its name and the request in the response body, and returns the backend's address. Its cookie and
+// its X-Nonce header differ in each response, as in a real application.
 func startPod(t *testing.T, address, name string) string {
 	listener, err := net.Listen("tcp", address)
 	product.Must(t, err)

@@ -25,12 +25,14 @@ import (
 // API server, while headgate serves the converted objects. Traefik must respond as the case expects, and `headgate compare` must find
 // no difference that the case does not mention.
 //
-// A case has Traefik manifests (input), and requests with their expected responses. want is the response from headgate, and
-// wantFromOldGateway the response from Traefik. The cases whose conversions have the same headgate.yaml share one headgate.
+// A case has Traefik manifests (input) and a list of requests. In each request, want is the expected response from headgate, and
+// wantFromOldGateway is the expected response from Traefik.
 func TestBesideTheRealTraefik(t *testing.T) {
 	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
+	// podAddress is the address of all backends. The API server would reject a loopback address in an endpoint.
 	product.Must(t, exec.Command("ip", "address", "replace", podAddress+"/32", "dev", "lo").Run())
+	// Cases whose conversions result in the same headgate.yaml form a group, and share one headgate.
 	for _, cases := range groupBySettings(readCases(t, "traefik", podAddress)) {
 		t.Run(cases[0].namespace, func(t *testing.T) {
 			g := serveCases(t, cases)
@@ -66,6 +68,7 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	args := strings.Fields(defaultTraefikArguments)
 	namespaces := []string{c.namespace}
 	objects := "" // the manifests to apply
+	// Go through the readinessRoutes, which are defined below, and the case's objects. "markers" only serves as a file name.
 	for _, raw := range append(splitManifests(t, "markers", []byte(readinessRoutes)), c.input...) {
 		switch o := c.parseObject(t, raw); o.Kind {
 		case "Deployment":
@@ -85,7 +88,8 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 		namespaces = append(namespaces, s.Namespace)
 		objects += s.manifests(t, nil)
 	}
-	// The converter omits rules that other rules shadow, so their Services do not exist yet. Traefik needs them.
+	// c.services has only the Services that the converted objects use. The converter omits a rule if another rule shadows it, so that rule's
+	// Service is missing. Traefik needs the Service, so create it here.
 	for _, ref := range port80BackendPattern.FindAllStringSubmatch(objects, -1) {
 		key := snapshot.Key{Namespace: c.namespace, Name: ref[1]}
 		if !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
@@ -151,6 +155,7 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 	for _, r := range c.requests {
 		u, err := url.Parse(r.url)
 		product.Must(t, err)
+		// wantFinding is set if the converter's report must mention a difference for this request.
 		expectsNoDifference := r.wantFromOldGateway == r.want && r.wantFinding == ""
 		getsHTTPResponse := r.want != "refused" && r.method != "UDP"
 		fitsInLogLine := len(r.headers)+len(r.options) == 0 && u.User == nil
@@ -160,10 +165,11 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 			logs[schemeAndPort] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
 		}
 	}
-	// Ignore known differences. Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an empty body. It also takes the
-	// forwarded port from the Host header, in which compare sends no port.
+	// Ignore the body and two known differences in the headers: Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an
+	// empty body.
 	ignored := "body,header:X-Content-Type-Options,header:Vary"
-	// The echo backend returns each request header as Echo-Request-NAME. Ignore the headers that the two gateways set differently.
+	// The echo backend returns each request header as Echo-Request-NAME. Ignore the headers that the two gateways set differently. For
+	// example, Traefik takes X-Forwarded-Port from the Host header, in which `headgate compare` sends no port.
 	for name := range strings.FieldsSeq(
 		"Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name

@@ -13,8 +13,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(netns.Isolate(m.Run)) }
 
-// A booting Kubernetes node has no route to its own pods yet, so it sends ICMP redirects to its default router. A gateway (edge) host
-// that obeyed them would not reach those pods for five minutes. The "ordinary" host is the control: it proves that redirects are sent.
+// A booting Kubernetes node has no route to its own pods yet, so it responds to their packets with ICMP redirects, which point to its
+// default router. An edge host that obeyed such a redirect would not reach those pods for five minutes. The "ordinary" host is the control:
+// it proves that the node sends redirects.
 func TestAnEdgeHostIgnoresICMPRedirects(t *testing.T) {
 	edge := labhost.NewEdge(t, "edge")
 	ordinary := labhost.New(t, "ordinary")
@@ -33,6 +34,7 @@ func TestAnEdgeHostIgnoresICMPRedirects(t *testing.T) {
 	}
 	shell(node, "ip route add default via 192.0.2.1; cd /proc/sys/net/ipv4; echo 1 | tee ip_forward conf/all/send_redirects")
 	shell(ordinary, "cd /proc/sys/net/ipv4; echo 1 | tee conf/all/accept_redirects conf/eth0/accept_redirects")
+	// Both hosts route the pod network through the node, and send one packet to a pod.
 	for _, h := range []*labhost.Host{edge, ordinary} {
 		shell(h, "ip route add 10.244.1.0/24 via 192.0.2.2")
 		// The kernel follows a redirect only to a router whose hardware address it knows.

@@ -9,6 +9,7 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// binary is the path of the headgate binary, which TestMain builds.
 var binary string
 
 func TestMain(m *testing.M) {
@@ -20,6 +21,7 @@ func TestMain(m *testing.M) {
 // must print the fix. Once the router is corrected, the session must come up.
 func TestStatusAndDoctorExplainWrongASN(t *testing.T) {
 	t.Parallel()
+	// The lab has one edge host, and a router that runs BIRD.
 	lab := viplab.New(t, viplab.Config{
 		Binary: binary, Hosts: []string{"edge1"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: viplab.BIRD,
 	})

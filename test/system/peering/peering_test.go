@@ -24,8 +24,9 @@ import (
 
 var (
 	// The virtual IP addresses (VIPs) that the speakers announce.
-	vip4, vip6    = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
-	bothVIPs      = []netip.Addr{vip4, vip6}
+	vip4, vip6 = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
+	bothVIPs   = []netip.Addr{vip4, vip6}
+	// allTestRanges are the ranges from which the speakers may announce addresses.
 	allTestRanges = bgpconfig.Join([]bgpconfig.Range{
 		{First: netip.MustParseAddr("198.51.0.0"), Last: netip.MustParseAddr("198.51.255.255")},
 		{First: netip.MustParseAddr("2001:db8:ffff::"), Last: netip.MustParseAddr("2001:db8:ffff::ffff")},
@@ -45,6 +46,7 @@ type host struct {
 	stop          func()
 }
 
+// withEachRouter runs a test twice in parallel: with a router that runs FRR, and with one that runs BIRD.
 func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.Software)) {
 	t.Parallel()
 	for _, software := range []viplab.Software{viplab.FRR, viplab.BIRD} {
@@ -75,6 +77,7 @@ func attachHost(t *testing.T, router *viplab.Router, customize func(*host, *vipl
 	return h
 }
 
+// plan returns the speaker's configuration.
 func (h *host) plan() bgpconfig.Plan {
 	return bgpconfig.Plan{Peers: []bgpconfig.Peer{h.peer}, Advertisements: []bgpconfig.Advertisement{h.advertisement}}
 }
@@ -82,9 +85,10 @@ func (h *host) plan() bgpconfig.Plan {
 // start runs the speaker until stop is called or the test ends, and announces the addresses.
 func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	h.Speaker = bgp.New(h.Host4.String(), slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", h.Host4))
-	h.InNamespace = h.namespace.Do
+	h.InNamespace = h.namespace.Do // makes the speaker open its sockets in the host's namespace
 	h.Configure(h.plan())
 	h.Announce(addresses)
+	// t.Context ends before the cleanups run. Detach from it, so that only stop ends the speaker.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { _ = h.Run(ctx) })
@@ -101,6 +105,7 @@ func (h *host) session() bgpconfig.Session {
 	return sessions[0]
 }
 
+// waitUntil polls a condition. On a timeout, it fails the test with the speaker's status and the end of the router's log.
 func (h *host) waitUntil(t *testing.T, description string, condition func() bool) {
 	t.Helper()
 	waitUntil(t, description, func() string { return fmt.Sprintf("%+v\n%s", h.Status(), h.router.Tail()) }, condition)

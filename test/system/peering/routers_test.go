@@ -20,17 +20,20 @@ import (
 
 // These tests run headgate's BGP speaker against real routing daemons. withEachRouter runs a test with FRR and with BIRD.
 //
-// attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are the addresses
-// on that subnet. Its callback edits both sides of the session. h.start runs the speaker and announces the given addresses, such as
-// vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1). h.awaitNextHops(t, address, hops...) waits until the router has exactly these next
-// hops, so without hops it waits until the route is gone. h.plan returns the speaker's configuration.
-// slowBFD detects a failure only after 10 s. Nothing listens on the router's port 1179.
+// They use these helpers from peering_test.go:
+//   - attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are
+//     the addresses on that subnet. The callback edits both sides of the BGP session: h.peer is the host's side, and neighbor
+//     is the router's side.
+//   - h.start runs the speaker and announces the given addresses, such as vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1).
+//   - h.awaitNextHops(t, address, hops...) waits until the router has exactly these next hops for the address. Without hops,
+//     it waits until the route is gone.
+//   - h.plan returns the speaker's configuration, and h.session returns the status of its first session.
 
 // Two hosts announce the same IPv4 and IPv6 addresses, one over an IPv4 session and one over an IPv6 session, both with a password.
 // The router's next hops must be correct after rapid announcements and withdrawals, a restart of a host, and a restart of the router.
 func TestFlapsAndRestarts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, _ viplab.Software) {
-		// h.peer is the host's side of the BGP session, and neighbor is the router's side.
+		// slowBFD detects a failure only after 10 s, so that a busy machine does not bring a session down.
 		a := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.peer.PasswordFile, neighbor.Password = passwordFile(t, "sesame"), "sesame"
 			h.peer.BFD, neighbor.BFD = slowBFD, true
@@ -51,6 +54,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 		}
 		awaitBothAnnounce()
 
+		// Announce and withdraw host a's addresses rapidly. Flush waits until the router has received all updates, so only b may remain.
 		for range 100 {
 			a.Announce(bothVIPs)
 			a.Announce(nil)
@@ -60,13 +64,15 @@ func TestFlapsAndRestarts(t *testing.T) {
 		}
 		a.awaitNextHops(t, vip4, b.Host4)
 		a.awaitNextHops(t, vip6, b.Host6)
-		// Reachability says whether an address would be routed to this host if it were announced, so the withdrawal does not affect it.
+		// Reachability says whether an address would be routed to this host if it were announced. So the withdrawn vip6 is still reachable, while
+		// the host's own address is not, because it lies outside the advertised ranges.
 		if a.Reachability(vip6) == bgp.Unreachable || a.Reachability(a.Host4) != bgp.Unreachable {
 			t.Error("Reachability must report exactly the addresses in the advertised ranges as reachable")
 		}
 		a.Announce(bothVIPs)
 		awaitBothAnnounce()
 
+		// Restart host b. When b joins again, the router must add the next hop without deleting the route in between.
 		b.stop()
 		a.awaitNextHops(t, vip4, a.Host4)
 		stopWatching := watchRouteDeletions(t, router)
@@ -76,6 +82,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 			t.Errorf("while a host joined, the router had no route for a moment: it deleted %v", routes)
 		}
 
+		// Restart the router.
 		router.Stop(t)
 		a.waitUntil(t, "the session is down", func() bool { return a.Reachability(vip4) == bgp.Unreachable })
 		router.Start(t)
@@ -95,6 +102,7 @@ func watchRouteDeletions(t *testing.T, router *viplab.Router) func() []netip.Add
 		if err := router.Namespace.Netlink().RouteAdd(marker); err != nil {
 			t.Fatal(err)
 		}
+		// The call of end stops the subscription. That closes the channel updates, which ends the loop.
 		end := sync.OnceFunc(func() { close(done) })
 		for u := range updates {
 			if u.Dst.IP.Equal(marker.Dst.IP) {
@@ -125,7 +133,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		router.Start(t)
 		external.start(t, bothVIPs...)
 		internal.start(t, vip4)
-		asPath := "4200000000 4200000000 4200000000" // the ASN, prepended twice
+		asPath := "4200000000 4200000000 4200000000" // the host's ASN, and two more copies because of Prepend: 2
 		// FRR and BIRD print the attributes differently.
 		commonAttributes := []string{"64512:100", "4200000000:1:2", "metric 7"}
 		preference := "localpref 250"
@@ -145,11 +153,13 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		plan := external.plan()
 		plan.Peers = append(plan.Peers, external.peer)
 		plan.Peers[1].Name = "second"
+		// Nothing listens on port 1179, so the second session stays down.
 		plan.Peers[1].Address = netip.AddrPortFrom(external.Router6, 1179)
 		external.Configure(plan)
 		newCommunity := map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}
 		external.awaitRouteDetails(t, "198.51.100.1/32", newCommunity[software])
 
+		// Announce 1,000 addresses, and then only two again.
 		var many []netip.Addr
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
 			many = append(many, a, b)
@@ -161,6 +171,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		if external.session().Drops != drops || len(external.Status().Sessions) != 2 {
 			t.Errorf("after the new plan: %+v", external.Status())
 		}
+		// In contrast, a changed hold time needs a new session.
 		external.peer.HoldTime = time.Minute
 		external.Configure(external.plan())
 		external.waitUntil(t, "the changed peer has a new session", func() bool { return external.session().HoldSeconds == 60 })
@@ -178,7 +189,7 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			fault    bgpconfig.Fault
 			wantHint string
 			change   func(*host, *viplab.Neighbor)
-			host     *host
+			host     *host // is created below
 		}{
 			{
 				fault: bgpconfig.WrongPassword, wantHint: "compare the passwords", change: func(h *host, neighbor *viplab.Neighbor) {
@@ -194,6 +205,7 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			}},
 			{fault: bgpconfig.WrongPeerASN, wantHint: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
 			{fault: bgpconfig.WrongLocalASN, wantHint: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
+			// Nothing listens on the router's port 1179. The next two cases connect to it, without and with a password.
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
 				h.peer.Address = netip.AddrPortFrom(h.Router4, 1179)
@@ -205,7 +217,7 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
 			{fault: bgpconfig.Unreachable, wantHint: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
 				// Peer with the router's address on the first host's subnet, which this host reaches only through its default route.
-				h.RouteThrough(t, h.namespace)
+				h.RouteThrough(t, h.namespace) // makes the router this host's default gateway
 				h.peer.Address = netip.AddrPortFrom(viplab.SubnetOf(1).Router4, 179)
 			}},
 			{fault: bgpconfig.LocalError, wantHint: "0640", change: func(h *host, _ *viplab.Neighbor) { h.peer.PasswordFile = worldReadableFile }},
@@ -214,12 +226,12 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			cases[i].host = attachHost(t, router, cases[i].change)
 		}
 		// Neither router supports the TCP Authentication Option (TCP-AO), and few kernels do. The session must fail, not fall back to plain TCP.
-		ao := attachHost(t, router, func(h *host, _ *viplab.Neighbor) {
+		hostWithAO := attachHost(t, router, func(h *host, _ *viplab.Neighbor) {
 			h.peer.Password = "hidden"
 			h.peer.AO = bgpconfig.AO{Algorithm: bgpconfig.HMACSHA1}
 		})
 		router.Start(t)
-		ao.start(t, vip4)
+		hostWithAO.start(t, vip4)
 		for _, c := range cases {
 			c.host.start(t, vip4)
 		}
@@ -229,8 +241,8 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 				return s.Fault == c.fault && strings.Contains(s.Message, c.wantHint) && !strings.Contains(s.Message, "hidden")
 			})
 		}
-		ao.waitUntil(t, "TCP-AO fails", func() bool {
-			s := ao.session()
+		hostWithAO.waitUntil(t, "TCP-AO fails", func() bool {
+			s := hostWithAO.session()
 			kernelLacksAO := s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
 			return s.Fault == bgpconfig.WrongPassword || kernelLacksAO
 		})
@@ -247,6 +259,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 			Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier,
 		}
 		near := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) { h.peer.BFD, neighbor.BFD = standard, true })
+		// The far host peers with the router's address on the near host's subnet, which it reaches through its default route.
 		far := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.RouteThrough(t, h.namespace)
 			h.peer.Address = netip.AddrPortFrom(near.Router4, 179)
@@ -266,6 +279,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 			h.waitUntil(t, "BFD is up at 50 ms x 3", func() bool {
 				return h.session().BFDDetectionMillis == 150 && len(router.NextHops(t, address)) == 1
 			})
+			// Silence the host: a blackhole route drops all its packets to the router's address.
 			blackhole := &netlink.Route{Dst: netlink.NewIPNet(near.Router4.AsSlice()), Type: syscall.RTN_BLACKHOLE}
 			if err := h.namespace.Netlink().RouteAdd(blackhole); err != nil {
 				t.Fatal(err)
@@ -297,10 +311,10 @@ func TestGracefulRestart(t *testing.T) {
 		if routes := router.Routes(t); len(routes) != 2 {
 			t.Errorf("routes during the restart: %v\n%s", routes, router.Tail())
 		}
-		h.start(t, vip4)
+		h.start(t, vip4) // the new speaker announces only vip4
 		h.awaitNextHops(t, vip6)
 		h.awaitNextHops(t, vip4, h.Host4)
-		h.stop()
+		h.stop() // an ordinary stop, which withdraws the route
 		h.awaitNextHops(t, vip4)
 	})
 }
@@ -327,6 +341,7 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 			h.peer.BFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 10}
 			neighbor.BFD = true
 		})
+		// Prepare the router for a second session over IPv6, without BFD. The host configures its side later.
 		router.Neighbors = append(router.Neighbors, viplab.Neighbor{Address: h.Host6, ASN: viplab.HostASN})
 		firewall := func(command string) {
 			if out, err := router.Namespace.Shell("nft '" + command + "'"); err != nil {
@@ -341,6 +356,8 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		firewall("add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in udp dport 3784 drop")
 		h.waitUntil(t, "the only session is back, and has the route", func() bool {
 			s := h.session()
+			// The BFD failure drops the session once. It then comes back, and announces the one route again. Doubtful means that only sessions with
+			// failed BFD carry the route.
 			announcedAgain := s.Drops > 0 && s.Announced == 1
 			return announcedAgain && h.Reachability(vip4) == bgp.Doubtful && strings.Contains(s.Problem(), "BFD has failed")
 		})

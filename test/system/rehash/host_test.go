@@ -51,7 +51,7 @@ type hostConfig struct {
 // hostCommand is a message from the test to a host's process. An empty command only requests the status.
 type hostCommand struct {
 	Hosts    []drain.Host // the other hosts; nil leaves them unchanged
-	Unsettle bool         // announces that the router is about to rehash
+	Unsettle bool         // tells the host that the router is about to rehash
 }
 
 type hostStatus struct {
@@ -80,7 +80,7 @@ func must(err error) {
 
 type hostProcess struct {
 	hostConfig
-	hosts  atomic.Pointer[[]drain.Host]
+	hosts  atomic.Pointer[[]drain.Host] // the other hosts, from the last hostCommand
 	shares atomic.Pointer[drain.Shares] // how the NAT source ports are divided among the hosts
 }
 
@@ -99,7 +99,8 @@ func (p *hostProcess) run(ctx context.Context) {
 		IsSpread:   func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
 		HomeOfPort: func(port uint16) string { return p.shares.Load().HostOfPort(port) }, // the host that allocates this source port
 	})
-	// When the ring changes, the ports are divided again. Shares lists the host names in ring order, and a host's position selects its range.
+	// When the ring changes, the source ports are divided again. The Shares value s lists the host names in ring order, and this host's
+	// position in that list selects its range of ports.
 	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {
 		p.shares.Store(&s)
 		position := slices.Index(s, p.Name)
@@ -129,10 +130,11 @@ func (p *hostProcess) run(ctx context.Context) {
 // installServiceRules makes the kernel forward servicePort and guardedPort to the pod.
 func (p *hostProcess) installServiceRules() *nat.Rules {
 	services := map[forward.Key]*forward.Service{}
-	for i, a := range p.Shared {
+	for i, vip := range p.Shared {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
 			for _, port := range []uint16{servicePort, guardedPort} {
-				key := forward.Key{Address: netip.AddrPortFrom(a, port), Transport: transport}
+				// A Restricted Service admits only the clients in its source ranges, and guardedPort has no ranges.
+				key := forward.Key{Address: netip.AddrPortFrom(vip, port), Transport: transport}
 				services[key] = &forward.Service{
 					Key: key, Restricted: port == guardedPort, Peers: []forward.Peer{{Address: netip.AddrPortFrom(p.Pods[i], proxyPort), Weight: 1}},
 				}
@@ -141,8 +143,8 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 	}
 	links, err := net.Interfaces()
 	must(err)
-	// ReplyPaths says that the pods behind eth0 can reply to a virtual IP, so NAT uses that IP as the source. Without it, NAT uses the
-	// host's IP.
+	// A ReplyPath says that the pods behind eth0 can reply to a virtual IP, so NAT uses the virtual IP as the source. Without a ReplyPath, NAT
+	// uses the host's own IP.
 	network := &nat.Network{
 		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, ReplyPaths: []nat.ReplyPath{{Interface: "eth0", Routed: true}},
 	}

@@ -25,7 +25,7 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewallRules is a stateful firewall for the edge hosts. It opens only the ports that the manual requires, and the echo
+// firewallRules is a stateful firewall for the edge hosts. It opens only port 7948, which the manual requires for the tunnel, and the echo
 // server's port 8443 (proxyPort).
 const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
@@ -56,7 +56,7 @@ type lab struct {
 	*testing.T
 	options
 	router, client *netns.Namespace
-	lans           map[int]*netns.LAN
+	lans           map[int]*netns.LAN // by the number of the network
 	edges          []*host
 	rotation       int // how far routeTo rotates the list of next hops
 }
@@ -65,11 +65,11 @@ type lab struct {
 // commands from its stdin, and responds to each with its status.
 type host struct {
 	*netns.Namespace
-	hostConfig
-	addresses []netip.Addr
-	process   *exec.Cmd // nil while the process is stopped
-	commands  *json.Encoder
-	statuses  *json.Decoder
+	hostConfig // Own is the host's address for the tunnel, and Shared are the VIPs
+	addresses  []netip.Addr
+	process    *exec.Cmd // nil while the process is stopped
+	commands   *json.Encoder
+	statuses   *json.Decoder
 }
 
 func newLab(t *testing.T, opts options) *lab {
@@ -248,7 +248,7 @@ func (l *lab) sendCommand(h *host, command hostCommand) (status hostStatus) {
 func (l *lab) updateMembership(ringSize int) {
 	l.Helper()
 	for _, h := range l.running() {
-		others := []drain.Host{}
+		others := []drain.Host{} // not nil, because a nil list would leave the host's list unchanged
 		for _, other := range l.edges {
 			wasEverStarted := other.commands != nil
 			if other != h && wasEverStarted {
@@ -279,8 +279,9 @@ func (l *lab) routeTo(hosts ...*host) {
 	l.Helper()
 	l.rotation++
 	var script []string
-	for family, shared := range addressesOf(vipNet, 1) {
-		line := "ip route replace " + shared.String()
+	// family is 0 for IPv4 and 1 for IPv6.
+	for family, vip := range addressesOf(vipNet, 1) {
+		line := "ip route replace " + vip.String()
 		for i := range hosts {
 			line += " nexthop via " + hosts[(i+l.rotation)%len(hosts)].addresses[family].String()
 		}
@@ -296,7 +297,7 @@ func (l *lab) routeTo(hosts ...*host) {
 	l.shell(l.router, strings.Join(script, "\n"))
 }
 
-// ringPackets returns the sum of one of the ring's nftables counters over all running hosts.
+// ringPackets returns the sum of one of the ring's nftables counters, such as "forwarded", over all running hosts.
 func (l *lab) ringPackets(counter string) (sum int) {
 	script := fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter)
 	for _, h := range l.running() {
@@ -309,7 +310,8 @@ func (l *lab) ringPackets(counter string) (sum int) {
 	return sum
 }
 
-// countTracked counts the connection tracking entries of Services on a host for which matches returns true.
+// countTracked counts the connection tracking entries on a host for which matches returns true. It sees only the entries of forwarded
+// Services, which carry conntrack.Mark.
 func (l *lab) countTracked(h *host, matches func(conntrack.Flow) bool) (n int) {
 	l.must(h.Do(func() error {
 		table, err := conntrack.Open(func() {}) // The callback could pause a long listing, which tests do not need.

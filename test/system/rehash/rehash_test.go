@@ -57,7 +57,8 @@ func (l *lab) awaitCopies(flows []*flow) {
 	for _, h := range l.running() {
 		missing := slices.Clone(flows)
 		for {
-			// The key consists of the client's address and port, and whether the flow is UDP. countTracked only serves to visit each entry.
+			// hasCopy is keyed by the client's address and port, and by whether the flow is UDP. A copy counts once it is open and assured.
+			// countTracked only serves to visit each entry, so its result is not used.
 			hasCopy := map[string]bool{}
 			l.countTracked(h, func(f conntrack.Flow) bool {
 				hasCopy[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.IsOpen() && f.Assured
@@ -94,6 +95,7 @@ func TestConnectionsSurvive(t *testing.T) {
 			flows := l.openAllKinds(5)
 			idle := l.openFlows("tcp", proxyPort, 5, 0) // these flows stay unused until after the restart
 
+			// The last host joins. Then the router drains the first host, and after it the second.
 			l.start(last)
 			l.routeTo(l.edges...)
 			l.verifyFlows("after a join", flows)
@@ -103,6 +105,7 @@ func TestConnectionsSurvive(t *testing.T) {
 			l.routeTo(l.edges[2:]...)
 			l.verifyFlows("after two drains", flows)
 
+			// The process of one host restarts.
 			restarting.kill()
 			l.updateMembership(opts.hosts) // the host stays in the ring, because its kernel still forwards
 			l.routeTo(l.running()...)
@@ -114,6 +117,7 @@ func TestConnectionsSurvive(t *testing.T) {
 				return // flows whose source is a host's own address cannot survive that host's death
 			}
 
+			// Open some flows at the first host, and then let that host die.
 			l.routeTo(first)
 			flows = append(flows, l.openAllKinds(2)...)
 			l.awaitCopies(flows)
@@ -124,6 +128,7 @@ func TestConnectionsSurvive(t *testing.T) {
 			for _, f := range flows {
 				err := f.verify()
 				endedAtDeadHost := strings.HasPrefix(f.server, first.Name)
+				// A flow that did not end at the dead host must survive. Of the others, TCP must get a reset, and UDP is not checked.
 				switch {
 				case !endedAtDeadHost:
 					if err != nil {
@@ -158,6 +163,7 @@ func TestSteadyState(t *testing.T) {
 	}
 	awaitNoIncrease("no packet passes between the hosts", slices.Concat(proxied, services), packetsBetweenHosts)
 
+	// After a rehash, the packets of a moved connection are searched for at first, and are then forwarded directly.
 	l.routeTo(l.edges...)
 	awaitNoIncrease("services need no other host after a rehash", services, packetsBetweenHosts)
 	before := l.ringPackets("forwarded")
@@ -207,6 +213,7 @@ func TestReusedPorts(t *testing.T) {
 	const port = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
+	// Leave connections from the same client ports in TIME_WAIT on the first two hosts. Then open new ones at the third host.
 	for _, h := range l.edges[:2] {
 		l.routeTo(h)
 		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port))
@@ -235,7 +242,7 @@ func TestHandshakesDuringARehash(t *testing.T) {
 	l.shell(l.client, fmt.Sprintf(
 		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
 	flows := l.dial("tcp", proxyPort, 3, port)
-	l.routeTo(l.edges[2])
+	l.routeTo(l.edges[2]) // the next hop stays the same, but the hosts are told to expect a rehash
 	l.shell(l.client, "nft delete table inet slow")
 	l.verifyFlows("after the handshake", l.readGreetings(flows))
 }
@@ -260,7 +267,8 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	l.start(l.edges...)
 	l.routeTo(l.edges...)
 	target, member := l.edges[0], l.edges[1]
-	secondVIP := addressesOf(0, 77)[0] // 10.0.0.77 is on the link, so that the member reaches it with its own source address
+	// Give the target a second address. 10.0.0.77 is on the link, so the member reaches it with its own source address.
+	secondVIP := addressesOf(0, 77)[0]
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
 	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
 	for i, from := range []struct {
@@ -268,7 +276,8 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 		port int
 		to   netip.Addr
 	}{
-		// The tunnel listens on flowPort at the host's own address. Source ports below 1024 are privileged.
+		// The tunnel listens on flowPort at the host's own address, and accepts only a member's privileged source ports, below 1024. Each case
+		// breaks one of these three conditions.
 		{Namespace: l.client, port: 1000, to: target.Own},
 		{Namespace: member.Namespace, port: 40000, to: target.Own},
 		{Namespace: member.Namespace, port: 1000, to: secondVIP},
@@ -284,8 +293,8 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 		product.Until(t, "the packet is refused", func() bool { return l.ringPackets("refused") == refusedBefore+i+1 })
 	}
 
-	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own rules, so that it passes the packet on.
-	// The Service on guardedPort admits no client, and target.Shared[0] is the IPv4 VIP.
+	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own Service rules, so that the member passes
+	// the packet on to the target. The Service on guardedPort admits no client, and target.Shared[0] is the IPv4 VIP.
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
 	l.routeTo(member)
 	l.must(l.client.Do(func() error {
@@ -312,6 +321,7 @@ func TestFirewallReloads(t *testing.T) {
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
 	h := l.edges[0]
+	// The flows end at the second host, but arrive at h. So they depend on the tunnel of h.
 	l.routeTo(l.edges[1])
 	flows := l.openFlows("tcp", proxyPort, 2, 0)
 	l.routeTo(h)
@@ -323,7 +333,7 @@ func TestFirewallReloads(t *testing.T) {
 	for _, damage := range []string{
 		"nft flush ruleset; nft -f " + savedRules, "nft flush ruleset", "ip link del " + drain.TunnelName,
 	} {
-		// Without its rules, the host would answer a delayed acknowledgement with a reset.
+		// Wait for silence before the damage. While h has no rules, it would answer a delayed acknowledgement with a reset.
 		product.Until(t, "the client has acknowledged everything", func() bool {
 			return !strings.Contains(l.shell(l.edges[1].Namespace, "ss -Htni"), "unacked:")
 		})
@@ -348,10 +358,11 @@ func TestAFlushClosesTheTunnel(t *testing.T) {
 	l.updateMembership(2)
 	l.shell(l.edges[0].Namespace, "nft flush ruleset")
 	l.updateMembership(1)
-	l.start(l.edges[0])
+	l.start(l.edges[0]) // waits until the ring has two hosts again
 }
 
-// Small packets pass a network that drops IP fragments, but the tunnel needs fragments for a client's full-size packets.
+// The tunnel needs IP fragments for a client's full-size packets. If the network drops fragments, small packets still pass, so the hosts
+// must detect and report the loss of the large ones.
 func TestDroppedFragmentsAreReported(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
