@@ -56,12 +56,12 @@ func TestAFailedTaskIsReportedAndRetried(t *testing.T) {
 
 		fixed.Store(true)
 		time.Sleep(time.Minute) // on the fake clock
-		assertFailures(t, s)
+		assertFailures(t, s)    // Start has succeeded, and Run is running for the first time
 
 		crash <- errors.New("crashed")
 		assertFailures(t, s, admin.FailedComponent{Name: "example", Error: "crashed"})
 		time.Sleep(time.Minute) // on the fake clock
-		assertFailures(t, s)
+		assertFailures(t, s)    // Run is running for the second time
 		if runs.Load() != 2 || strings.Count(log.String(), "no file") != 1 {
 			t.Errorf("%d runs, want 2; the log must have each error once:\n%s", runs.Load(), &log)
 		}

@@ -12,13 +12,13 @@ import (
 // requiredModules returns the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes {"pdk", "rate"}.
 func requiredModules(f file) [][]string {
 	var all [][]string
-	for _, m := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
-		all = append(all, strings.Split(string(m[1]), "."))
+	for _, match := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
+		all = append(all, strings.Split(string(match[1]), "."))
 	}
 	return all
 }
 
-// The Lua folders form layers. A module may require only modules of its own folder, or of folders that come later in the list.
+// The Lua folders form layers. A module may require only modules of its own folder, or of folders that come later in the list `order`.
 func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 	order := []string{
 		"load.lua", "init", "control", "listener", "route", "overload", "filter", "pdk", "upstream", "group",
@@ -51,7 +51,7 @@ func TestFiltersAreSelfContained(t *testing.T) {
 	pdkInternals := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
 	for _, f := range embeddedFiles() {
 		relativePath, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
-		name, _, inFolder := strings.Cut(relativePath, "/")
+		name, _, inFolder := strings.Cut(relativePath, "/") // "cors" for cors/handler.lua; files such as order.lua belong to no filter
 		if !inFilters || !inFolder {
 			continue
 		}
@@ -83,8 +83,9 @@ func TestSpecsAreNotEmbedded(t *testing.T) {
 	}
 }
 
-// TestFiltersKeepTheirStateInTheStore guards against a filter that keeps its state in a shared dict, where any namespace can evict it.
-// pdk.store gives each Kubernetes namespace its own share of memory. One team's traffic then cannot evict another team's rate limits.
+// TestFiltersKeepTheirStateInTheStore guards against a filter that keeps its state in a shared dict, where traffic for any Kubernetes
+// namespace can evict it. pdk.store gives each namespace its own share of memory. One team's traffic then cannot evict another team's rate
+// limits.
 func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 	// These files use a dict as a cache. Losing one of their entries never admits a request.
 	caches := []string{

@@ -100,6 +100,7 @@ func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
 	structUse := regexp.MustCompile(
 		`ffi\.structures|\bheadgate_(request|connection|connection_tail|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
 	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`) // for example: ffi.cdef [[ ... ]]
+	// embeddedFiles returns all Lua files that ship in the binary.
 	for _, f := range embeddedFiles() {
 		if strings.HasPrefix(f.name, "headgate/ffi/") {
 			continue

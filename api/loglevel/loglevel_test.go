@@ -53,7 +53,8 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 			t.Errorf("the logger has the level %v, want %q", level.Level(), l)
 		}
 	}
-	// Of the four changes, the one from the level "error" is not logged, because the message is a warning.
+	// Each change is logged as a warning, at the level that applied before the change. So of the four changes, the one from "error" to "warn"
+	// is not logged.
 	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 {
 		t.Errorf("%d changes were logged, want 3:\n%s", n, out)
 	}
@@ -72,7 +73,7 @@ func TestMissingOldOrForeignServer(t *testing.T) {
 		t.Errorf("no socket: %v", err)
 	}
 	if _, err := GetOrSet(t.Context(), serveOnSocket(t, http.NotFoundHandler()), config.Debug); !errors.Is(err, ErrRefused) {
-		t.Errorf("another version: %v", err)
+		t.Errorf("a server of another version, which lacks the endpoint: got %v, want ErrRefused", err)
 	}
 	nonsense := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("hello")) })
 	if _, err := GetOrSet(t.Context(), serveOnSocket(t, nonsense), ""); !errors.Is(err, ErrUnreachable) {

@@ -44,7 +44,7 @@ func (p *fakeProxy) TestSettings(_ context.Context, m *model.Model) (map[string]
 	p.configTests++
 	refused := map[string]string{}
 	for _, s := range m.HostTLS.Servers {
-		if s.List == "BOGUS" {
+		if s.List == "BOGUS" { // List is the server's list of ciphers
 			refused[s.ID] = "no cipher match"
 		}
 	}
@@ -63,7 +63,7 @@ type fixture struct {
 }
 
 // newFixture returns a cluster in which the class "us" belongs to headgate and "them" to another controller.
-// The Ingress shop/first already serves shop.test/.
+// The Ingress shop/first already serves shop.test/, and the Gateway shop/edge accepts routes for *.shop.test.
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{World: composetest.NewWorld(), t: t, proxy: &fakeProxy{}, unwatched: map[string]snapshot.Object{}}
 	f.Options.ProfileName = nginxconf.ProfileName
@@ -119,9 +119,9 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: objectName}, UID: "new"}
 	change := admission.Change{Kind: kind, New: o, Old: kind.Find(f.Snapshot, o.Metadata().Key)}
 	if change.Old != nil {
-		*o.Metadata() = *change.Old.Metadata()
+		*o.Metadata() = *change.Old.Metadata() // an update keeps the object's UID and age
 	}
-	state := admission.State{Objects: f.Snapshot, LiveBuild: f.Build()}
+	state := admission.State{Objects: f.Snapshot, LiveBuild: f.Build()} // LiveBuild is what the daemon currently serves
 	// The Validator trusts TLS settings that are already served, because a real daemon serves only what nginx has accepted. This build has
 	// not asked nginx, so remove its TLS settings to make the Validator test them.
 	state.LiveBuild.Model.HostTLS = model.HostTLS{}
@@ -156,6 +156,7 @@ func (f *fixture) expect(name, manifest string, want ...string) admission.Verdic
 func TestNewIngresses(t *testing.T) {
 	f := newFixture(t)
 	plain := ingress("", "new.test", "/")
+	// edited returns the plain Ingress with one piece of its YAML replaced.
 	edited := func(from, to string) string { return strings.Replace(plain, from, to, 1) }
 	// Each case is a manifest, followed by the expected problems.
 	for _, testCase := range [][]string{
@@ -183,7 +184,7 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("auth-url: 'http://later.shop.svc.cluster.local/'", "new.test", "/"), "warn BackendNotFound"},
 		{ingress("canary: 'true', canary-weight: '5'", "new.test", "/"), "warn CanaryUnmatched"},
 
-		// Mistakes in the Ingresses of another controller are ignored.
+		// Mistakes in the Ingresses of another controller are ignored. The replacement changes the ingressClassName from "us" to "them".
 		{strings.Replace(ingress("whitelist-source-range: nonsense", "shop.test", "/"), "Name: us", "Name: them", 1)},
 		{strings.Replace(edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "Name: us", "Name: them", 1)},
 	} {
@@ -217,6 +218,8 @@ func TestGatewayAPI(t *testing.T) {
 	} {
 		f.expect("HTTPRoute shop/new", testCase[0], testCase[1:]...)
 	}
+	// httpsGateway returns a Gateway of the class with one HTTPS listener. certificateRef holds the fields of the listener's certificate
+	// reference, and extraFields is appended to the spec. The Secret or ConfigMap "later" does not exist.
 	httpsGateway := func(class, certificateRef, extraFields string) string {
 		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" +
 			certificateRef + "}]}}]" + extraFields + "}"
@@ -252,10 +255,12 @@ func TestEditIsRejectedOnlyForNewProblems(t *testing.T) {
 	f.expect(name, ingress("", "new.test", "/"))
 	f.expect(name, ingress(broken+", denylist-source-range: nonsense", "new.test", "/"), "warn InvalidAnnotation", "refuse InvalidAnnotation")
 
+	// The stored Ingress now conflicts with shop/first over shop.test/. Listing the path /twice twice adds a new conflict.
 	f.Apply(name, ingress("", "shop.test", "/"))
 	f.expect(name, ingress("", "shop.test", "/before", "/"), "warn PathConflict")
 	f.expect(name, ingress("", "shop.test", "/", "/twice", "/twice"), "warn PathConflict", "refuse PathConflict")
 
+	// The stored Ingress now has ciphers that nginx rejects. The same ciphers are a new problem for any other Ingress.
 	f.Apply(name, ingress("ssl-ciphers: BOGUS", "new.test", "/"))
 	f.expect(name, ingress("ssl-ciphers: BOGUS", "new.test", "/", "/more"), "warn ConfigRejected")
 	f.expect("Ingress shop/new", ingress("ssl-ciphers: BOGUS", "other.test", "/"), "refuse ConfigRejected")
@@ -263,10 +268,12 @@ func TestEditIsRejectedOnlyForNewProblems(t *testing.T) {
 		t.Errorf("nginx has tested one list of ciphers %d times, want once", f.proxy.configTests)
 	}
 
+	// shop/first is valid, so the same invalid annotation is a new problem there.
 	f.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
 }
 
-// The edit takes paths from two younger Ingresses. Only the Ingress in the same namespace may appear in the warnings.
+// The edit of shop/first takes paths from two younger Ingresses. Only the Ingress in the same namespace may appear in the warnings. Both
+// Ingresses also have an unknown annotation, which has nothing to do with the edit and must not appear either.
 func TestOtherNamespacesStayHidden(t *testing.T) {
 	f := newFixture(t)
 	f.Apply("Ingress blog/younger", ingress("no-such-thing: x", "shop.test", "/blog"))

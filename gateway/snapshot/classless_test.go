@@ -10,8 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The gateway hosts record in an annotation of their Lease which Ingresses without a class they serve. A recently renewed Lease
-// without that annotation belongs to an older release, which serves all of them.
+// The edge hosts record which Ingresses without a class they serve, in an annotation of their Lease. A recently renewed Lease without that
+// annotation belongs to an older release, which serves all Ingresses without a class.
 func TestFromLease(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
@@ -19,7 +19,7 @@ func TestFromLease(t *testing.T) {
 		annotations  map[string]string
 		sinceRenewal time.Duration
 		want         Classless
-		hasWeb       bool
+		hasWeb       bool // whether shop/web counts as served
 	}{
 		"an older release holds the Lease":  {sinceRenewal: time.Second, want: Classless{All: true}, hasWeb: true},
 		"an older release stopped long ago": {sinceRenewal: 48 * time.Hour},
@@ -59,7 +59,8 @@ func TestFromLease(t *testing.T) {
 	}
 }
 
-// Only the full list of 20,000 keys exceeds the size limit of the annotation.
+// ClasslessText writes the keys as the value of the annotation, and omits those that exceed its size limit. Of the lists here, only the
+// full list of 20,000 keys does so.
 func TestClasslessTextRoundTrip(t *testing.T) {
 	var keys []Key
 	for i := range 20_000 {

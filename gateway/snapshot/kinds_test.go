@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// asSlice converts a sorted.List to a slice by calling its method Slice, and returns any other value as it is.
+// asSlice returns a field of Snapshot as a slice. A sorted.List is converted by its method Slice, and any other value is returned as it is.
 func asSlice(v reflect.Value) reflect.Value {
 	if slice := v.MethodByName("Slice"); slice.IsValid() {
 		return slice.Call(nil)[0]
@@ -16,8 +16,8 @@ func asSlice(v reflect.Value) reflect.Value {
 	return v
 }
 
-// This test uses reflection to check that each list of objects in Snapshot has exactly one entry in Kinds, and that the entry writes
-// to that list.
+// A Snapshot has one list for each kind of Kubernetes object, and Kinds is the table of those kinds. This test uses reflection to check
+// that each list has exactly one entry in Kinds, and that the entry writes to that list.
 func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 	lists := 0
 	for field := range reflect.TypeFor[snapshot.Snapshot]().Fields() {
@@ -46,7 +46,8 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 			t.Errorf("the kind %s does not fill Snapshot.%s", kind.Name, field.Name)
 		}
 	}
-	withoutForeign := slices.DeleteFunc(slices.Clone(snapshot.Kinds()), snapshot.Kind.Foreign) // see the next test
+	// The policies of other products ("foreign" kinds) have no lists of their own. The next test covers them.
+	withoutForeign := slices.DeleteFunc(slices.Clone(snapshot.Kinds()), snapshot.Kind.Foreign)
 	if len(withoutForeign) != lists {
 		t.Errorf("%d kinds for %d lists", len(withoutForeign), lists)
 	}
@@ -60,6 +61,7 @@ func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 		if !kind.Foreign() {
 			continue
 		}
+		// Store a policy of this kind in a copy of the snapshot. `before` has the policies of all earlier kinds, under the same key.
 		before := s
 		s = new(*s) // a shallow copy
 		policy := &snapshot.ForeignPolicy{}

@@ -21,11 +21,12 @@ func listParser[T any](parse func(string) T) func(...string) []T {
 	}
 }
 
-// Each case converts an object from YAML, and compares the addresses and pod CIDRs that are kept. A nil result means that the object
-// is dropped.
+// Each case converts a Node, or a CNI's object that assigns blocks of pod addresses to a node, from YAML. It then compares the addresses
+// and pod CIDRs that are kept. If want is nil, the object must be dropped.
 func TestNodesAndTheirBlocks(t *testing.T) {
 	addresses, prefixes := listParser(netip.MustParseAddr), listParser(netip.MustParsePrefix)
 	v4, v6 := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")
+	// flannel returns the YAML of a Node with Flannel's annotations. A case can append more annotations to that text.
 	flannel := func(data string) string {
 		return `
 metadata:
@@ -34,6 +35,7 @@ metadata:
     flannel.alpha.coreos.com/public-ip: 10.0.0.1
     flannel.alpha.coreos.com/backend-data: '` + data + `'`
 	}
+	// noTunnel is the result for such a Node if its VXLAN device is unusable: the public IP is kept, but there is no VNI and no MAC.
 	noTunnel := &snapshot.Node{Flannel: &snapshot.FlannelNode{Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: v4}}}
 	for _, c := range []struct {
 		kind, text string
@@ -63,7 +65,7 @@ status:
 			IPv4:    snapshot.FlannelEnd{PublicIP: v4, VNI: 1, MAC: [6]byte{0x02, 0, 0, 0, 0, 0x0a}},
 			IPv6:    snapshot.FlannelEnd{PublicIP: v6, VNI: 4096, MAC: [6]byte{0x02, 0, 0, 0, 0, 0x0b}},
 		}}},
-		// No device, a zero MAC, a broadcast MAC, and a VNI that does not fit into 24 bits.
+		// These four devices are unusable: no device at all, a zero MAC, a broadcast MAC, and a VNI that does not fit into 24 bits.
 		{"Node", flannel(`null`), noTunnel},
 		{"Node", flannel(`{"VtepMAC":"00:00:00:00:00:00"}`), noTunnel},
 		{"Node", flannel(`{"VtepMAC":"ff:ff:ff:ff:ff:ff"}`), noTunnel},
@@ -104,11 +106,11 @@ spec:
 		}},
 	} {
 		kind, _ := snapshot.KindNamed(c.kind)
-		in := kind.New()
-		if err := yaml.Unmarshal([]byte(c.text), in); err != nil {
+		apiObject := kind.New()
+		if err := yaml.Unmarshal([]byte(c.text), apiObject); err != nil {
 			t.Fatal(err)
 		}
-		got, err := kind.Trim(in) // reduces the API object to the fields that headgate needs
+		got, err := kind.Trim(apiObject) // reduces the API object to the fields that headgate needs
 		if diff := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || err != nil {
 			t.Errorf("%s: %v (-want +got):\n%s", c.text, err, diff)
 		}

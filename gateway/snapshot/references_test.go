@@ -17,6 +17,7 @@ func TestAReferenceGrantPermitsOnlyWhatItNames(t *testing.T) {
 			{Group: "example.com", Kind: "Secret"},
 		},
 	}}
+	// Every case refers to an object of the core API group. So the grant's entry for the Secrets of example.com never applies.
 	for _, c := range []struct {
 		name, fromNamespace, toKind, toName string
 		want                                bool

@@ -21,9 +21,10 @@ import (
 // When a host joins a group, its Checker asks the other hosts which files they have, such as plugins. It then reports those files as
 // missing until the administrator has installed them.
 
-// These are the values for the argument isNew of start. Only the very first start of a host counts as new.
+// These are the values for the argument isNew of host.start. Only the very first start of a host counts as new.
 const asNewHost, asExistingHost = true, false
 
+// These are the names under which a Checker lists two files: a plugin, and a file of nginx directives.
 const (
 	plugin     = "plugin tenant.lua"
 	directives = "nginx file server/site.conf"
@@ -78,6 +79,7 @@ func (h *host) setFiles(files ...string) { h.withLock(func() { h.files = files }
 
 func (h *host) setFault(err error) { h.withLock(func() { h.fault = err }) }
 
+// installed tells the Checker which files the host has. A real host returns false for known while its daemon is starting.
 func (h *host) installed() (files []string, known bool) {
 	h.withLock(func() { files = h.files })
 	return files, true
@@ -113,14 +115,14 @@ func TestNewHostReportsMissingFilesUntilInstalled(t *testing.T) {
 		newcomer.expectMissingAfter(t, time.Second, directives, plugin)
 		established.expectMissingAfter(t, 0)
 
-		// The list survives a restart, even while the partner is unreachable.
+		// The list of missing files survives a restart of the new host, even while the established host is unreachable.
 		established.setFault(errors.New("its daemon does not run"))
 		newcomer.start(t, asExistingHost)
 		newcomer.expectMissingAfter(t, time.Minute, directives, plugin)
 
 		newcomer.setFiles(plugin)
 		newcomer.expectMissingAfter(t, 0, directives)
-		// A file that is removed from the partner is no longer expected.
+		// Once the established host has removed the file `directives`, the new host stops expecting it.
 		established.setFault(nil)
 		established.setFiles(plugin)
 		newcomer.expectMissingAfter(t, time.Minute)
@@ -140,8 +142,8 @@ func TestAHostThatRestartsBeforeItMeetsItsGroupStillAsks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		established, newcomer := startPair(t, plugin)
 		established.setFault(errors.New("its daemon does not run"))
-		newcomer.expectMissingAfter(t, time.Hour)
-		newcomer.start(t, asExistingHost)
+		newcomer.expectMissingAfter(t, time.Hour) // nothing, because the new host has not received a list of files yet
+		newcomer.start(t, asExistingHost)         // a restart
 		established.setFault(nil)
 		// CatchUp asks the partner at once, without waiting for the next poll.
 		if err := newcomer.checker.CatchUp(t.Context()); err != nil {
@@ -151,7 +153,7 @@ func TestAHostThatRestartsBeforeItMeetsItsGroupStillAsks(t *testing.T) {
 	})
 }
 
-// Once the new host has had all files, adding or removing a file on just one host must not make it count as missing.
+// Once the new host has had all files, no file counts as missing again, even if a file is later added or removed on just one host.
 func TestLaterChangesDoNotCountAsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		established, newcomer := startPair(t, plugin)
@@ -173,7 +175,7 @@ func TestNothingIsExpectedOfAnOlderRelease(t *testing.T) {
 		established, newcomer := startPair(t, plugin)
 		established.setFault(gossip.ErrOlderRelease)
 		newcomer.expectMissingAfter(t, time.Second)
-		established.setFault(nil)
+		established.setFault(nil) // the upgrade
 		newcomer.expectMissingAfter(t, time.Hour)
 	})
 }

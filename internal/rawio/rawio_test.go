@@ -35,6 +35,7 @@ func listen(t *testing.T, address string) (Conn, uint16) {
 }
 
 func TestDatagramsCarryTheirAddresses(t *testing.T) {
+	// Both sockets listen on the address `bound`, and the datagram is sent to `loopback`. A socket on [::] serves both IP families.
 	for _, c := range []struct{ bound, loopback string }{
 		{"127.0.0.1:0", "127.0.0.1"}, {"[::1]:0", "::1"}, {"[::]:0", "127.0.0.1"}, {"[::]:0", "::1"},
 	} {
@@ -91,7 +92,7 @@ func TestStreamSocket(t *testing.T) {
 		t.Errorf("sending to a peer that does not read ends with %v, want ErrFull", err)
 	}
 	_ = left.Close()
-	// Everything must arrive, except for the last message, which got ErrFull.
+	// All messages must arrive, except for the last one, which got ErrFull and so may have been sent only in part.
 	wantBytes := sent - len(message)
 	if all, err := io.ReadAll(receiver); err != nil || len(all) < wantBytes {
 		t.Errorf("read %d of %d bytes: %v", len(all), wantBytes, err)

@@ -21,6 +21,7 @@ func TestStagesStopInOrder(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
+			// Each stage is a context. The first stage ends when ctx is cancelled or a task fails. The second ends only by cancelSecondStage.
 			g, firstStage := errgroup.WithContext(ctx)
 			secondStage, cancelSecondStage := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancelSecondStage()

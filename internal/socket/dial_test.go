@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// serveAsRoot serves h on a socket that belongs to root, in a folder that all users can enter.
-// paths.get then sends an HTTP request over that socket, and returns the status and the body.
+// serveAsRoot serves h on a socket that belongs to root, in a folder that all users can enter. The method get of the returned paths sends
+// an HTTP request over that socket, and returns the status and the body.
 func serveAsRoot(t *testing.T, h http.HandlerFunc) (paths socketPaths, stop func()) {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can connect as another user
@@ -50,7 +50,8 @@ func TestRootConnectsAsTheOwnerOfThePath(t *testing.T) {
 			t.Errorf("%s, which the other user owns: %d, %v", target.socket, status, err)
 		}
 	}
-	// Dial must switch its thread back to root. Otherwise Setregid, which applies to all threads, would crash the process.
+	// Dial switches its thread to the other user, and must switch it back to root. Setregid applies to all threads, and crashes the process if
+	// it fails on only some of them. The loop repeats the check, to catch a thread that is switched back too late.
 	for range 200 {
 		conn, err := Dial(t.Context(), paths.socket)
 		if err != nil {
@@ -65,7 +66,8 @@ func TestRootConnectsAsTheOwnerOfThePath(t *testing.T) {
 	}
 }
 
-// FromOwner protects privileged requests, such as installing a plugin. It must reject other users who may connect to the socket.
+// FromOwner reports whether a request comes from root or from the server's own user. It protects privileged requests, such as installing a
+// plugin, so it must reject other users who may connect to the socket.
 func TestFromOwner(t *testing.T) {
 	paths, stop := serveAsRoot(t, func(w http.ResponseWriter, r *http.Request) {
 		if !FromOwner(r) {
@@ -74,7 +76,7 @@ func TestFromOwner(t *testing.T) {
 	})
 	defer stop()
 	for user, want := range map[int]int{0: http.StatusOK, 4711: http.StatusForbidden} {
-		if err := os.Chown(paths.socket, user, 0); err != nil { // Dial connects as that user
+		if err := os.Chown(paths.socket, user, 0); err != nil { // root connects as the owner of the socket
 			t.Fatal(err)
 		}
 		if status, _, err := paths.get(t, "/"); err != nil || status != want {

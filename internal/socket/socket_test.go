@@ -120,14 +120,15 @@ func TestOpenReplacesStaleFiles(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsUnusablePaths(t *testing.T) {
 	p := newSocketPaths(t)
 	if _, err := Open(t.Context(), p.socket, filepath.Join(p.lock, "none")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("no folder: %v", err)
+		t.Errorf("the lock file's folder does not exist: got %v, want fs.ErrNotExist", err)
 	}
 	if _, err := Open(t.Context(), p.socket+strings.Repeat("x", 200), p.lock); err == nil {
 		t.Error("Open accepted a path that is too long for a socket")
 	}
+	// The second Open had taken the lock before it failed, and must have released it.
 	if got := LockHolderPID(p.lock); got != "" {
 		t.Errorf("the lock is still held by %q", got)
 	}
@@ -195,6 +196,7 @@ func TestResponses(t *testing.T) {
 	}
 }
 
+// The second argument of DescribeError, here "nobody", is the message for the case that no process listens on the socket.
 func TestDescribeError(t *testing.T) {
 	for _, c := range []struct {
 		err  error
@@ -213,7 +215,8 @@ func TestDescribeError(t *testing.T) {
 	}
 }
 
-// A script may poll `headgate status` while the daemon starts. That command probes the lock file, and holds a shared lock for a moment.
+// A script may poll `headgate status` while the daemon starts. That command probes the lock file, and holds a shared lock for a moment. So
+// AcquireLock must wait for a shared lock to be released, but only for a limited time.
 func TestAcquireLockWaitsForASharedLock(t *testing.T) {
 	path := newSocketPaths(t).lock
 	synctest.Test(t, func(t *testing.T) {

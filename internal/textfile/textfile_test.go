@@ -83,7 +83,8 @@ func TestPEMKeepsEveryBlock(t *testing.T) {
 	}
 }
 
-// Each damaged block begins on line 5. "hunter2" stands for a secret, which no message may reveal.
+// Each damaged block follows a good block of four lines, and so begins on line 5. "hunter2" stands for a secret, which no message may
+// reveal.
 func TestADamagedBlockIsAnError(t *testing.T) {
 	good := pemBlock("x")
 	for _, damaged := range []string{
@@ -100,6 +101,7 @@ func TestADamagedBlockIsAnError(t *testing.T) {
 			}
 		}
 	}
+	// Label describes a block's type for use in error messages. An unknown type could be part of a secret.
 	if got := Label(&pem.Block{Type: "HUNTER2"}); strings.Contains(got, "HUNTER2") {
 		t.Errorf("the label %s reveals the unknown block type", got)
 	}

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Timers fire at multiples of their period since the start of the process, so that they share wake-ups.
+// Timers fire at multiples of their period since the start of the process, so that they share wake-ups. Until returns the time until the
+// next such multiple.
 func TestUntilEndsAtAMultiple(t *testing.T) {
 	for _, period := range []time.Duration{50 * time.Millisecond, time.Second, time.Hour} {
 		// Until reads the clock between "before" and "after". So a multiple of the period must lie between before+wait and after+wait.
@@ -64,13 +65,13 @@ func TestSharedTimerRunsUntilItsLastCallerStops(t *testing.T) {
 			}
 		})
 	}()
-	<-called
-	// The second caller stops itself at its first tick.
-	short, stop := context.WithCancel(ctx)
-	if err := Every(short, time.Millisecond, stop); err != nil {
+	<-called // the first caller is running
+	// The second caller stops itself at its first tick, because its callback cancels its own context.
+	secondCtx, stopSecond := context.WithCancel(ctx)
+	if err := Every(secondCtx, time.Millisecond, stopSecond); err != nil {
 		t.Error(err)
 	}
-	<-called
+	<-called // the first caller still gets ticks
 	cancel()
 	if err := <-ended; err != nil || len(timers) > 0 { // timers is the package's registry of shared timers
 		t.Errorf("%d timers are left, %v", len(timers), err)

@@ -29,6 +29,8 @@ import (
 // otherUser stands for the daemon's unprivileged user.
 const otherUser = 65534
 
+// edge2Config is the configuration of edge2. It names many files, all of which the backup must find. bgp.routerID is a YAML alias for the
+// host's own address in gossip.members.
 const edge2Config = `# All features at once.
 kubeconfig: /etc/headgate/kubeconfig
 clusters: [{name: blue, home: true}, {name: green, kubeconfig: /srv/secrets/green, namespaces: [shop]}]
@@ -67,6 +69,7 @@ var restoredEverywhere = map[string]string{
 	"/etc/ssl/certs/bundle.crt":                            "bundle",
 	"/etc/systemd/system/headgate.service.d/override.conf": "[Service]",
 	"/opt/notify.py":                                       "print()",
+	// The file "green" is the kubeconfig of the second cluster. It has an absolute CA path, and its own token file.
 	"/srv/secrets/bgp.password":                            "password",
 	"/srv/secrets/green":                                   strings.NewReplacer("../", "/etc/", "/token", "/green.token").Replace(kubeconfig),
 	"/srv/secrets/green.token":                             "token",
@@ -189,6 +192,7 @@ func restore(t *testing.T, h Host, archive *Archive, o Options) (plan *Plan, sav
 	return plan, saved
 }
 
+// wantLines checks that each of the parts occurs somewhere in the lines.
 func wantLines(t *testing.T, lines []string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
@@ -229,7 +233,7 @@ func TestRestoreOnAFreshHostBringsEverything(t *testing.T) {
 	maps.Copy(want, restoredEverywhere)
 	maps.Copy(want, hostOnly)
 	got := filesOf(t, fresh)
-	delete(got, saved)
+	delete(got, saved) // the archive of the replaced files is not a restored file
 	if !maps.Equal(got, want) {
 		t.Errorf("restored %q\nwant %q", got, want)
 	}
@@ -277,6 +281,8 @@ func TestRestoreKeepsOwnersAndModes(t *testing.T) {
 	}
 }
 
+// The backup of edge2 is restored on its partner edge1. Settings that hold edge2's own address or interface must be adapted to edge1. The
+// VIP and the list of members must stay as they are.
 func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 	edge1 := newHost(t, "edge1", "ens3", "192.0.2.11/24")
 	plan, _ := restore(t, edge1, backUp(t, newEdge2(t)), Options{})
@@ -379,7 +385,7 @@ func TestHostSpecificValues(t *testing.T) {
 func TestRestoreLosesNoExistingFile(t *testing.T) {
 	archive := backUp(t, newEdge2(t))
 	used := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	displaced := map[string]string{
+	displaced := map[string]string{ // the files that the restore must replace or remove
 		config.DefaultFile: "standalone: true", "/etc/headgate/plugins/tenant.lua": "newer",
 		"/var/lib/headgate/gossip.keyring": "newer", "/var/lib/headgate/applied-manifests/blog/00000001.json": "newer",
 	}
@@ -402,6 +408,7 @@ func TestRestoreLosesNoExistingFile(t *testing.T) {
 			t.Errorf("%s still has its old content", path)
 		}
 	}
+	// The saved archive must hold exactly the displaced files.
 	compressed, err := gzip.NewReader(strings.NewReader(got[saved]))
 	must(t, err)
 	inSaved := map[string]string{}
@@ -447,6 +454,7 @@ func TestReadRefusesAnInvalidArchive(t *testing.T) {
 			t.Errorf("the first %d of %d bytes were accepted", length, len(whole))
 		}
 	}
+	// A tar archive of plain files, like the one in which a restore saves replaced files, is not a backup.
 	var plainTar bytes.Buffer
 	must(t, writeTar(&plainTar, backUp(t, host).Entries))
 	_, err := Read(&plainTar)
@@ -457,7 +465,7 @@ func TestPlanRejectsUnknownOwnerTypeConflictAndInvalidConfig(t *testing.T) {
 	archive := backUp(t, newEdge2(t))
 	at := slices.IndexFunc(archive.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	writeFiles(t, fresh, map[string]string{"/opt/notify.py/": ""})
+	writeFiles(t, fresh, map[string]string{"/opt/notify.py/": ""}) // a folder, where the archive has a file
 	archive.Entries[at].Owner.User = "no-such-user"
 	_, err := fresh.Plan(archive, Options{})
 	wantError(t, err, `"no-such-user" is not a user of this host`)
@@ -478,6 +486,7 @@ func plantLink(t *testing.T, h Host, path, target string) {
 func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 	needRoot(t)
 	archive := backUp(t, newEdge2(t))
+	// Each link leads from the state folder into /private, which only root should be able to change.
 	for link, target := range map[string]string{"acme": "../../../private", "gossip.keyring": "../../../private/file"} {
 		fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 		writeFiles(t, fresh, map[string]string{"/private/file": "of root"})
@@ -488,7 +497,8 @@ func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 		_, err = fresh.Plan(archive, Options{})
 		wantError(t, err, "is a symbolic link of the user")
 
-		// The link has appeared after the first plan was made. A link in place of a file is replaced, and one in place of a folder fails.
+		// Apply the first plan, which was made before the link existed. A link in place of a file is replaced. A link in place of a folder makes
+		// the restore fail.
 		_, err = plan.Apply(time.Now())
 		after := filesOf(t, fresh)
 		if entries, _ := os.ReadDir(fresh.Root + "/private"); len(entries) != 1 || after["/private/file"] != "of root" {
@@ -531,7 +541,7 @@ func TestBackupWarnsAboutFilesThatItCannotInclude(t *testing.T) {
 	must(t, os.Remove(h.Root+"/var/lib/GeoIP/country.mmdb"))
 	must(t, os.Remove(h.Root+"/var/log/headgate/own.log"))
 	writeFiles(t, h, map[string]string{
-		"/etc/headgate/plugins/tenant.lua":  "a mistake",
+		"/etc/headgate/plugins/tenant.lua":  "a mistake", // differs from the daemon's copy in plugins.json
 		"/etc/headgate/caf\xe9":             "a name in Latin-1",
 		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
 		// This is the daemon's copy of site.conf, with "deny all;" in base64. It differs from the file on disk.

@@ -14,10 +14,10 @@ func TestABackupOfRelease04IsRestored(t *testing.T) {
 	const folder = "../../test/e2e/upgrade/testdata/0.4/"
 	archive, err := Read(bytes.NewReader(samples.File(t, folder+"backup.tar.gz")))
 	must(t, err)
-	// The simulated host's file system is a temporary folder.
+	// The simulated host has the name edge1, and the address 192.0.2.1 on eth0. Its file system is a temporary folder.
 	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")
 	if os.Geteuid() != 0 { // Only root can create files that root owns, so assign all entries to the current user.
-		// The fresh host's files belong to the current user, so a backup of them has that owner in the archive's format.
+		// To get the current user in the archive's format, back up the fresh host, whose files all belong to that user.
 		currentUser := backUp(t, fresh).Entries[0].Owner
 		for i := range archive.Entries {
 			archive.Entries[i].Owner = currentUser
@@ -30,7 +30,7 @@ func TestABackupOfRelease04IsRestored(t *testing.T) {
 	if len(plan.Changes) > 0 {
 		t.Errorf("want an unchanged configuration, got the changes %q", plan.Changes)
 	}
-	restored := filesOf(t, fresh)
+	restored := filesOf(t, fresh) // the content of each file, by path
 	for _, e := range archive.Entries {
 		if e.isFolder() {
 			continue

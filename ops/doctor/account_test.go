@@ -34,8 +34,8 @@ const (
 )
 
 // newPackagedHostChecker returns a checker that runs as root on a host with the package's accounts.
-// The checker implements `headgate doctor`. expectFindings takes a part of each of its findings, which have the form
-// "verdict message -> fix". Without any such part, it expects no findings.
+// The checker implements `headgate doctor`. Its findings have the form "verdict message -> fix". expectFindings takes a part of the text of
+// each expected finding, so expectFindings(t, r) expects no findings.
 func newPackagedHostChecker(t *testing.T) *checker {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can test file access as another user
@@ -69,8 +69,8 @@ func setModeAndOwner(t *testing.T, path string, mode fs.FileMode, uid, gid int) 
 	}
 }
 
-// A secret file must be readable by the daemon's user, and not by other users. The check runs as root, which can read every file, so
-// it must not rely on its own access.
+// A secret file must be readable by the daemon's user, and not by other users. The check runs as root, which can read every file, so it
+// must not go by what it can read itself. In the expected findings, FILE stands for the file's path.
 func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode     fs.FileMode
@@ -89,6 +89,7 @@ func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 		"open to everybody": {
 			0o644, rootID, daemonGID, "warn FILE holds credentials and may be read by others (mode 0644) -> chgrp headgate FILE && chmod 0640 FILE",
 		},
+		// The mode 0604 lets everybody read the file, except for its group, which is the daemon's.
 		"open, but for the daemon": {0o604, rootID, daemonGID, "fail the daemon (user headgate) cannot read FILE"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +143,7 @@ func TestManagedProxyIsAcceptedOnAHostWithThePackage(t *testing.T) {
 	}
 }
 
-// The daemon must also be able to read the files that the kubeconfig's current context refers to. All four belong to root, and only
+// The daemon must also be able to read the files that the kubeconfig's current context refers to. All four files belong to root, and only
 // ca.crt is readable by others. The missing file of the unused cluster "other" must not be reported.
 func TestFilesReferencedByKubeconfigMustBeReadable(t *testing.T) {
 	r := newPackagedHostChecker(t)
@@ -163,6 +164,7 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 		t.Fatal(err)
 	}
 	setModeAndOwner(t, file, 0o644, rootID, rootID)
+	// The second argument is the kubeconfig as client-go would have loaded it.
 	r.checkKubeconfigFiles(file, &rest.Config{
 		BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")},
 	})
@@ -188,7 +190,7 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	r := newPackagedHostChecker(t)
 	parent := filepath.Dir(createOwnedFile(t, "x", 0o600, rootID, rootID)) // Only the file's folder is needed.
 	dir := filepath.Join(parent, "state")
-	r.checkFolder(dir, privateMode)
+	r.checkFolder(dir, privateMode) // privateMode, 0750, is the mode that the folder should have
 	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+
 		" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
 	if err := os.Mkdir(dir, 0o750); err != nil {
@@ -233,6 +235,7 @@ func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The check applies only while the proxy runs, so give the proxy a PID file.
 	if err := os.WriteFile(filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid"), []byte("700\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 // external account binding (EAB) that holds more than the key, and a TSIG key that every user can read.
 func TestInvalidACMEFilesAreReported(t *testing.T) {
 	root := writeFileTree(t, map[string]string{"root.pem": "", "eab.key": "two words", "tsig.key": "a2V5\n"})
-	r := newTestChecker(t, root)
-	settings := &r.Config.ACME
+	checker := newTestChecker(t, root)
+	settings := &checker.Config.ACME
 	settings.CAFile = filepath.Join(root, "root.pem")
 	settings.DNS.Hook = filepath.Join(root, "hook")
 	settings.EAB.KeyFile = filepath.Join(root, "eab.key")
@@ -20,11 +20,11 @@ func TestInvalidACMEFilesAreReported(t *testing.T) {
 	if err := errors.Join(os.Chmod(settings.EAB.KeyFile, 0o600), os.Chmod(settings.DNS.RFC2136.KeyFile, 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	r.checkACMEFiles(t.Context())
-	expectFindings(t, r) // no findings: ACME is off until an email address is set
+	checker.checkACMEFiles(t.Context())
+	expectFindings(t, checker) // no findings: ACME is off until an email address is set
 	settings.Email = "ops@example.com"
-	r.checkACMEFiles(t.Context())
+	checker.checkACMEFiles(t.Context())
 	// Each string describes one finding and starts with its verdict. "…" stands for omitted text.
-	expectFindings(t, r, "fail acme.caFile: ", "fail acme.dns.hook: …no such file",
+	expectFindings(t, checker, "fail acme.caFile: ", "fail acme.dns.hook: …no such file",
 		"fail acme.eab.keyFile: …the credential and nothing else", "warn …tsig.key holds a credential and may be read by others")
 }

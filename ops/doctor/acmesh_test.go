@@ -54,23 +54,23 @@ func TestAcmeShSetupMistakesAreReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := installFakeAcmeSh(t, c.credentials, c.programs...)
-			r := newTestChecker(t, root)
-			r.Config.ACME.Email = "ops@example.com"
-			r.Config.ACME.DNS.AcmeSh = config.AcmeSh{Provider: c.provider, CredentialsFile: filepath.Join(root, "dns.env")}
-			r.checkACMEFiles(t.Context())
-			expectFindings(t, r, strings.Split(c.want, "\n")...)
+			checker := newTestChecker(t, root)
+			checker.Config.ACME.Email = "ops@example.com"
+			checker.Config.ACME.DNS.AcmeSh = config.AcmeSh{Provider: c.provider, CredentialsFile: filepath.Join(root, "dns.env")}
+			checker.checkACMEFiles(t.Context())
+			expectFindings(t, checker, strings.Split(c.want, "\n")...)
 		})
 	}
 }
 
 // The installer of acme.sh puts it into /root/.acme.sh, where root can run it but the daemon cannot.
 func TestAcmeShMustBeAccessibleToDaemon(t *testing.T) {
-	r := newPackagedHostChecker(t) // runs as root on a host where the daemon has its own account
+	checker := newPackagedHostChecker(t) // runs as root on a host where the daemon has its own account
 	root := installFakeAcmeSh(t, "", "acme.sh", "curl", "openssl")
-	r.checkAcmeSh(config.AcmeSh{Provider: "dns_shop"})
+	checker.checkAcmeSh(config.AcmeSh{Provider: "dns_shop"})
 	want := "fail the daemon (user headgate) cannot read …acme.sh"
 	if hiddenFromUnits(root) != "" { // the systemd sandbox hides /tmp, where the test's folder usually is
 		want = "fail the sandbox of headgate.service hides …acme.sh -> keep acme.sh in /opt" // The suggested fix follows "->".
 	}
-	expectFindings(t, r, want)
+	expectFindings(t, checker, want)
 }

@@ -6,8 +6,8 @@ import (
 	"headgate/config"
 )
 
-// headgate reads MetalLB's resources. The check warns about an address pool that is advertised both on layer 2 (ARP) and by BGP. Here,
-// that is the pool named "both", whenever the L2Advertisement exists.
+// headgate reads MetalLB's resources. The check warns about an address pool that is advertised both on layer 2 (ARP) and by BGP. Here, the
+// BGPAdvertisement covers all pools, and the L2Advertisement covers the pool named "both". So the warnings name that pool.
 func TestPoolAdvertisedByBothARPAndBGPIsReported(t *testing.T) {
 	const pools = `---
 {apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {namespace: metallb, name: both}, spec: {addresses: [192.0.2.16/28]}}
@@ -29,14 +29,14 @@ func TestPoolAdvertisedByBothARPAndBGPIsReported(t *testing.T) {
 		pools + layer2:        {"warn …this host has no BGP peer: both -> create a BGPPeer"},
 		pools + peer:          nil,
 	} {
-		r := newTestChecker(t, t.TempDir())
-		r.Config.LoadBalancer.MetalLBNamespace = "metallb"
-		r.Config.Manifests = []string{writeFileTree(t, map[string]string{"metallb.yaml": manifests})}
+		checker := newTestChecker(t, t.TempDir())
+		checker.Config.LoadBalancer.MetalLBNamespace = "metallb"
+		checker.Config.Manifests = []string{writeFileTree(t, map[string]string{"metallb.yaml": manifests})}
 		// checkProtection loads the manifests, which checkMetalLBPools needs. Its own findings are discarded.
-		r.checkProtection(t.Context())
-		r.lines = nil
-		r.checkMetalLBPools(t.Context())
-		expectFindings(t, r, want...)
+		checker.checkProtection(t.Context())
+		checker.lines = nil
+		checker.checkMetalLBPools(t.Context())
+		expectFindings(t, checker, want...)
 	}
 }
 
@@ -56,11 +56,11 @@ func TestDoctorFindsRoutingDaemonThatAnnouncesLoopback(t *testing.T) {
 		{"bird", bird, "protocol direct { disabled; ipv4; }", nil},
 		{"bird", bird, "protocol direct { ipv4 { import where net !~ [ 198.51.100.0/24+ ]; }; }", nil},
 	} {
-		r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/7/comm": c.process + "\n", c.file: c.text}))
-		r.checkRoutingDaemons(t.Context())
-		expectFindings(t, r) // no findings while headgate announces nothing by BGP
-		r.Config.BGP.Advertisements = []config.BGPAdvertisement{{}}
-		r.checkRoutingDaemons(t.Context())
-		expectFindings(t, r, c.want...)
+		checker := newTestChecker(t, writeFileTree(t, map[string]string{"proc/7/comm": c.process + "\n", c.file: c.text}))
+		checker.checkRoutingDaemons(t.Context())
+		expectFindings(t, checker) // no findings while headgate announces nothing by BGP
+		checker.Config.BGP.Advertisements = []config.BGPAdvertisement{{}}
+		checker.checkRoutingDaemons(t.Context())
+		expectFindings(t, checker, c.want...)
 	}
 }

@@ -275,7 +275,8 @@ func TestEnabledStockNginxServiceIsReported(t *testing.T) {
 	r.checkStockServices()
 	expectFindings(t, r)
 
-	// The headgate package installs a systemd drop-in that keeps nginx.service from starting. The warning returns if the drop-in is masked.
+	// The headgate package installs a systemd drop-in that keeps nginx.service from starting, so there is no warning. The warning returns if a
+	// symlink to /dev/null in /etc masks the drop-in.
 	const dropIn = "systemd/system/nginx.service.d/50-headgate.conf"
 	enabled := map[string]string{
 		"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service", "usr/lib/" + dropIn: "",
@@ -302,6 +303,7 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 		writeFileTree(t,
 			map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
 	for _, c := range []struct {
+		// In an Installation, Binary is the chosen binary, Others lists the other installed ones, and Reason explains the choice.
 		found nginxproc.Installation
 		want  []string
 	}{
@@ -344,6 +346,7 @@ func TestProxyLacksFeatures(t *testing.T) {
 	r.Config.Listeners.HTTP3 = true
 	r.reportMissingFeatures(old)
 	expectFindings(t, r, "warn listeners.http3 is on, but /usr/sbin/nginx does not support HTTP/3… -> install OpenResty 1.27.1 or newer")
+	// An nginx with HTTP/3 causes no finding, even if HTTP/2 without TLS (h2c) is enabled too.
 	r.lines = nil
 	r.Config.Listeners.H2C = true
 	r.reportMissingFeatures(nginxproc.Installation{Binary: "/usr/sbin/nginx", Features: nginxproc.Features{HTTP3: true}})
@@ -366,6 +369,7 @@ func TestHTTP3PortInUseIsReported(t *testing.T) {
 	r.Config.Listeners.HTTP3 = true
 	r.checkHTTP3Ports()
 	expectFindings(t, r, "fail UDP port 0.0.0.0:443 is taken by caddy (PID 800), and HTTP/3 needs it -> stop caddy, or write http3: false")
+	// Give the process the command line of headgate's own proxy.
 	r.lines = nil
 	err := os.WriteFile(filepath.Join(root, "proc/800/cmdline"),
 		[]byte("nginx: master process /usr/sbin/nginx -p x -c "+r.Config.RuntimeDir+"/nginx.conf"), 0o600)
@@ -415,8 +419,8 @@ func TestFolders(t *testing.T) {
 	expectFindings(t, belowFile, "fail "+file+"/state cannot be made: "+file+" is not a folder -> mv "+file)
 }
 
-// In managed mode, the hard limit of the current process counts. In external mode, the soft limit of the running nginx (PID 77)
-// counts. The default of 16384 connections needs 33792 files: two per connection, and 1024 spare.
+// In managed mode, headgate starts nginx itself, so the hard limit of the current process counts. In external mode, the soft limit of the
+// running nginx (PID 77) counts. The default of 16384 connections needs 33792 files: two per connection, and 1024 spare.
 func TestOpenFileLimit(t *testing.T) {
 	procLimits := func(soft, hard string) string {
 		return "Limit                     Soft Limit           Hard Limit           Units     \n" +
@@ -511,6 +515,7 @@ func TestKubeconfigCredentials(t *testing.T) {
 	}
 }
 
+// skew is how far this host's clock is ahead of the API server's clock.
 func TestClockSkew(t *testing.T) {
 	for skew, want := range map[time.Duration]string{
 		0:                 "ok the clock agrees",
@@ -637,7 +642,7 @@ func TestInvalidConfigReport(t *testing.T) {
 	}
 }
 
-// Line breaks and control characters in a message are replaced. fail and warn take the fix first, and then the message.
+// Line breaks and control characters in a message are replaced. The methods fail and warn take the fix first, and then the message.
 func TestEachFindingIsOneLine(t *testing.T) {
 	var r checker
 	r.area = "proxy"
@@ -713,6 +718,7 @@ func TestCapabilities(t *testing.T) {
 	if _, ok := parseCapEff("many"); ok {
 		t.Error("a broken status was read")
 	}
+	// Without a VIP, no capability is needed. With a VIP but no running VIP process, a user other than root cannot check them.
 	r := newTestChecker(t, "")
 	r.checkCapabilities(t.Context())
 	expectFindings(t, r, "ok no VIP is configured")
@@ -744,6 +750,7 @@ func TestConflictingServices(t *testing.T) {
 			[]string{"warn keepalived.service starts when this host boots"},
 		},
 		"haproxy": {map[string]string{"proc/45/comm": "haproxy\n"}, []string{"192.0.2.10"}, []string{"warn haproxy runs (PID 45)"}},
+		// One warning is about routes, and one about routing policy rules.
 		"networkd": {
 			map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"},
 			[]string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"},
@@ -785,7 +792,7 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	closed := netip.MustParseAddrPort(closedListener.Addr().String())
 	_ = closedListener.Close()
 	defer func() { _ = l.Close() }()
-	// Each pod is given as its address, its node and its Service.
+	// Each pod is given as its address, its node and its Service. `open` accepts connections, and `closed` refuses them.
 	oneUnreachable := "warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network"
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,

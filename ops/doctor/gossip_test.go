@@ -13,12 +13,12 @@ import (
 // Edge hosts list their features in their gossip metadata. A host whose metadata lacks the word "policies" cannot enforce
 // EdgePolicies, and gets a warning. A host that is still starting has no metadata yet, and gets no warning.
 func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
-	r := &checker{}
-	r.reportMembers(t.Context(), gossip.Status{Host: "new", Members: []gossip.Member{
+	doctor := &checker{}
+	doctor.reportMembers(t.Context(), gossip.Status{Host: "new", Members: []gossip.Member{
 		{Name: "new", Meta: []byte("vip=7947 policies 192.0.2.1")}, {Name: "old", Meta: []byte("vip=7947 192.0.2.2")}, {Name: "starting"},
 	}})
 	var warnings []string
-	for _, l := range r.lines {
+	for _, l := range doctor.lines {
 		if l.Verdict != OK {
 			warnings = append(warnings, l.Message)
 		}
@@ -31,22 +31,22 @@ func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
 // An unreachable host that has never joined the gossip cluster may not be installed yet, so it only gets a warning. It is a failure if
 // the host is in the saved list of members.
 func TestAnUnreachableHostFailsOnlyIfItHasBeenAMember(t *testing.T) {
-	r := newTestChecker(t, t.TempDir())
-	r.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
+	checker := newTestChecker(t, t.TempDir())
+	checker.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
 	status := gossip.Status{Conditions: []gossip.Condition{
 		{Kind: gossip.Unreachable, Peer: "192.0.2.12:7946", Message: "no connection"},
 		{Kind: gossip.Unreachable, Peer: "192.0.2.13:7946", Message: "no connection"},
 	}}
-	r.reportMembers(t.Context(), status)
+	checker.reportMembers(t.Context(), status)
 	// Each string describes one finding as "verdict message -> fix". "…" stands for omitted text.
-	expectFindings(t, r, "warn 192.0.2.12:7946: …never joined", "warn 192.0.2.13:7946: …never joined")
+	expectFindings(t, checker, "warn 192.0.2.12:7946: …never joined", "warn 192.0.2.13:7946: …never joined")
 
 	// Record the first host as a former member, discard the findings, and check again.
-	r.Config.StateDir = t.TempDir()
-	if err := os.WriteFile(vipclient.PathsOf(r.Config).Members, []byte(`["192.0.2.12:7946"]`), 0o600); err != nil {
+	checker.Config.StateDir = t.TempDir()
+	if err := os.WriteFile(vipclient.PathsOf(checker.Config).Members, []byte(`["192.0.2.12:7946"]`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.lines = nil
-	r.reportMembers(t.Context(), status)
-	expectFindings(t, r, "fail 192.0.2.12:7946: no connection -> systemctl start", "warn 192.0.2.13:7946: …never joined")
+	checker.lines = nil
+	checker.reportMembers(t.Context(), status)
+	expectFindings(t, checker, "fail 192.0.2.12:7946: no connection -> systemctl start", "warn 192.0.2.13:7946: …never joined")
 }

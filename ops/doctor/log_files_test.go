@@ -9,10 +9,10 @@ import (
 // a custom path comes from the setting accessLog.path.
 func TestFixIsSuggestedForUnwritableLogFile(t *testing.T) {
 	emptyHostRoot := writeFileTree(t, nil)
-	r := newTestChecker(t, emptyHostRoot)
-	r.Config.AccessLog.Path = "/srv/logs/access.log"
+	checker := newTestChecker(t, emptyHostRoot)
+	checker.Config.AccessLog.Path = "/srv/logs/access.log"
 	for path, want := range map[string]string{"/var/log/headgate/access.log": "systemd-tmpfiles", "/srv/logs/access.log": "accessLog.path"} {
-		if advice := r.fixForNginxError(`open() "` + path + `" failed (13: Permission denied)`); !strings.Contains(advice, want) {
+		if advice := checker.fixForNginxError(`open() "` + path + `" failed (13: Permission denied)`); !strings.Contains(advice, want) {
 			t.Errorf("the advice for %s is %q, want one with %s", path, advice, want)
 		}
 	}

@@ -8,14 +8,16 @@ import (
 	"headgate/vip/firewall"
 )
 
-// For "headgate doctor", the edge hosts try to connect to each other's ports. Here, host b has tried the admission webhook and the
-// metrics port of host a. 192.0.2.10 is the virtual IP (VIP) on which the webhook listens, and 192.0.2.11 is host a's own address. A
-// timeout on the own address matters only if the VIP was not tested, as on a standby host that does not hold the VIP.
+// For "headgate doctor", the edge hosts try to connect to each other's ports. Here, host b has tried the admission webhook and the metrics
+// port of host a. 192.0.2.10 is the virtual IP (VIP) on which the webhook listens, and 192.0.2.11 is host a's own address. The outcome
+// Silent means that the attempt has timed out.
 func TestBlockedWebhookAndMetricsPortsAreReported(t *testing.T) {
 	attempt := func(use vipclient.Use, address string, outcome vipclient.Outcome) vipclient.Attempt {
 		target := vipclient.Target{Address: netip.MustParseAddrPort(address), Use: use, Host: "a"}
 		return vipclient.Attempt{Target: target, From: "b", Outcome: outcome}
 	}
+	// A timeout on the webhook's port at host a's own address is reported only if the VIP was not tried. That happens if a is a standby host,
+	// which does not hold the VIP.
 	ownAddressTimeout := attempt(vipclient.Webhook, "192.0.2.11:9443", vipclient.Silent)
 	for name, c := range map[string]struct {
 		attempts attempts
@@ -35,12 +37,12 @@ func TestBlockedWebhookAndMetricsPortsAreReported(t *testing.T) {
 		"closed on the standby":  {attempts{ownAddressTimeout}, []string{"warn b cannot connect to 192.0.2.11:9443"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newTestChecker(t, t.TempDir())
-			r.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
-			r.Config.Webhook.Listen = "192.0.2.10:9443"
-			r.Config.Metrics.Remote.Listen = "192.0.2.11:9789"
-			r.reportDaemonPorts(t.Context(), c.attempts)
-			expectFindings(t, r, c.want...)
+			checker := newTestChecker(t, t.TempDir())
+			checker.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
+			checker.Config.Webhook.Listen = "192.0.2.10:9443"
+			checker.Config.Metrics.Remote.Listen = "192.0.2.11:9789"
+			checker.reportDaemonPorts(t.Context(), c.attempts)
+			expectFindings(t, checker, c.want...)
 		})
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// The daemon's user must be able to run the program in acme.dns.hook. The check runs as root, so it must not rely on its own access. A
-// script needs both read and execute permission, while a binary needs only execute permission.
+// The daemon's user must be able to run the program in acme.dns.hook. The check runs as root, so it must look at the file's owner and mode
+// instead of trying the access itself. A script needs both read and execute permission, while a binary needs only execute permission.
 func TestDNSHookMustBeExecutableByDaemon(t *testing.T) {
 	// A finding has the form "verdict message -> fix", and "…" stands for omitted text.
 	const cannotRun = "fail acme.dns.hook: the user headgate cannot run … -> chgrp headgate … && chmod 0750 "

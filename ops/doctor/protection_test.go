@@ -42,10 +42,10 @@ spec:
 	} {
 		t.Run(annotations, func(t *testing.T) {
 			manifest := "---\n" + fmt.Sprintf(manifestTemplate, strings.ReplaceAll(annotations, "@", "nginx.ingress.kubernetes.io/"))
-			r := newTestChecker(t, t.TempDir())
-			r.Config.Manifests = []string{writeFileTree(t, map[string]string{"site.yaml": manifest})}
-			r.checkProtection(t.Context())
-			expectFindings(t, r, want)
+			checker := newTestChecker(t, t.TempDir())
+			checker.Config.Manifests = []string{writeFileTree(t, map[string]string{"site.yaml": manifest})}
+			checker.checkProtection(t.Context())
+			expectFindings(t, checker, want)
 		})
 	}
 }

@@ -11,8 +11,8 @@ import (
 // The daemon reports whether it reaches the pods on each node, and by which method (Way). The doctor turns a reachable node into "ok",
 // an unreachable node into a warning, and a Service without a reachable endpoint into a failure. It omits n3, whose probe is pending.
 func TestReachabilityReportBecomesFindings(t *testing.T) {
-	r := &checker{}
-	r.reportReachability(reach.Report{
+	doctor := &checker{}
+	doctor.reportReachability(reach.Report{
 		Nodes: []reach.NodeReport{
 			{Node: "n1", Family: "IPv4", Way: reach.WayRoute, State: reach.Up},
 			{Node: "n2", Family: "IPv4", Way: reach.WayDefault, State: reach.Down, Why: "pods do not answer"},
@@ -21,7 +21,7 @@ func TestReachabilityReportBecomesFindings(t *testing.T) {
 		Services: []reach.ServiceReport{{Upstream: "shop/web/80"}, {Upstream: "shop/cart/80", Unreachable: true}},
 	})
 	var got []string
-	for _, l := range r.lines {
+	for _, l := range doctor.lines {
 		got = append(got, fmt.Sprintf("%s %s", l.Verdict, l.Message))
 	}
 	if !slices.Equal(got, []string{

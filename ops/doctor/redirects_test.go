@@ -21,9 +21,9 @@ func TestAcceptedICMPRedirectsAreReported(t *testing.T) {
 		for setting := range strings.FieldsSeq(settingsThatAreOn) {
 			files["proc/sys/net/"+setting] = "1\n"
 		}
-		r := newTestChecker(t, writeFileTree(t, files))
-		r.Config.Kubeconfig = "/etc/headgate/kubeconfig"
-		r.checkRedirects(t.Context())
-		expectFindings(t, r, want)
+		checker := newTestChecker(t, writeFileTree(t, files))
+		checker.Config.Kubeconfig = "/etc/headgate/kubeconfig" // the check runs only if a cluster is configured
+		checker.checkRedirects(t.Context())
+		expectFindings(t, checker, want)
 	}
 }

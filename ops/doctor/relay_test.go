@@ -19,7 +19,8 @@ func TestStreamProcess(t *testing.T) {
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = t.TempDir(), t.TempDir()
 	paths := assemble.PathsOf(c)
-	// checkAfter takes the error of a setup step, which must be nil. It runs the check, and expects want in the printed findings.
+	// checkAfter takes the error of a setup step, which must be nil. It then runs the check, prints the list of findings with fmt.Sprint, and
+	// expects want in that text.
 	checkAfter := func(setupErr error, want string) {
 		t.Helper()
 		r := newChecker(Subject{Config: c})
@@ -40,7 +41,8 @@ func TestStreamProcess(t *testing.T) {
 		occupiedPort.Addr())
 	checkAfter(os.WriteFile(paths.Streams, table, 0o600), "systemctl restart headgate-stream")
 
-	// Start the relay, which cannot open the occupied port. The channel receives nil when the relay is ready, and its result when it ends.
+	// Start the relay, which is the core of the stream process. It cannot open the occupied port. The channel receives nil when the relay is
+	// ready, and the relay's result when it ends.
 	relayEvents := make(chan error, 1)
 	go func() {
 		defer close(relayEvents)

@@ -83,13 +83,14 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 }
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
-// LossGuard.HeldDeletion means that the gateway keeps serving objects after a suspicious mass deletion. A non-empty Reach.FreezeReason
-// means that most Kubernetes nodes became unreachable at once. AllDown lists the upstreams without a healthy endpoint; the "#" in this
-// one's ID needs shell quoting.
 func TestEachFaultHasARemedy(t *testing.T) {
 	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
 		t.Errorf("want a healthy host without attention items, got %+v", o)
 	}
+	// Three of the faults need an explanation:
+	//   - LossGuard.HeldDeletion means that the gateway keeps serving objects after a suspicious mass deletion.
+	//   - Reach.FreezeReason is set if most Kubernetes nodes became unreachable at once.
+	//   - HealthChecks.AllDown lists the upstreams without a healthy endpoint. The "#" in this upstream's ID needs shell quoting.
 	for wantRemedy, injectFault := range map[string]func(*Facts){
 		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
 		"systemctl restart headgate-vip":   func(f *Facts) { f.Status.VIPProcess = &admin.Process{Error: "no answer"} },
@@ -166,6 +167,7 @@ func TestManyProblemsHideNothingElse(t *testing.T) {
 func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	var got []string
 	for _, m := range summarizeMoves([]speaker.OwnerChange{
+		// A change without To means that the VIP has lost its owner. A change without From means that it had none before.
 		{At: now, From: "a", Reason: speaker.OwnerSilent}, {At: now.Add(time.Second), To: "b", Reason: speaker.Vacant},
 		{At: now.Add(time.Minute), From: "b", Reason: speaker.LinkDown}, {At: now.Add(time.Hour), To: "a", Reason: speaker.Vacant},
 	}) {

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// pair holds the Trackers of two gateway hosts, which compare their states to detect a host that serves worse than its group. After
-// newPair, both hosts read the cluster "blue" with 20 routes, and have confirmed it as the group's cluster.
-// Memory is the part of a Tracker that survives a restart, so an empty Memory stands for a new host.
+// pair holds the Trackers of two edge hosts, which compare their states to detect a host that serves worse than its group.
 type pair struct {
 	t    *testing.T
 	now  time.Time
 	a, b *Tracker
 }
 
+// newPair returns two hosts that both read the cluster "blue" with 20 routes, and have confirmed it as the group's cluster. Memory is the
+// part of a Tracker that survives a restart, so an empty Memory stands for a new host.
 func newPair(t *testing.T) *pair {
 	p := &pair{t: t, now: time.Unix(0, 0)}
 	p.a, p.b = NewTracker(p.now, Memory{}), NewTracker(p.now, Memory{})
@@ -22,7 +22,8 @@ func newPair(t *testing.T) *pair {
 }
 
 // reads returns the observation of a host that reads a cluster with a number of routes. The cluster "" has an unknown identity.
-// The number of routes doubles as the checksum (Sums), and the common Scope makes the hosts' checksums comparable.
+// The number of routes doubles as the checksum of the served objects (Sums). Checksums can be compared only between hosts with the same
+// Scope, so all observations have Scope 1.
 func reads(cluster string, routes uint32) Observation {
 	return Observation{State: &State{Scope: 1, Cluster: cluster, Routes: routes, Sums: &Sums{routes}}}
 }
@@ -49,9 +50,10 @@ func (p *pair) expectFaults(observedByA, observedByB Observation, wantA, wantB F
 
 func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 	p := newPair(t)
+	// An unknown identity is no fault. But a host that reads "green" instead of the group's cluster has the fault OtherCluster.
 	p.expectFaults(reads("", 20), reads("blue", 20), "", "")
 	p.expectFaults(reads("green", 20), reads("blue", 20), OtherCluster, "")
-	// Host a restarts while b is down.
+	// Host a restarts while b is down. On its own, a must not make "green" the group's cluster, so it stays unfit to serve.
 	p.a = NewTracker(p.now, p.a.Memory())
 	p.a.SetMembers(nil, 1)
 	p.a.SkipCheck() // stops waiting for a first report from b
@@ -59,12 +61,14 @@ func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 	if !p.a.Summary(p.now).Is(Unfit) {
 		t.Error("a host has confirmed its own cluster while its partner was down")
 	}
+	// Once both hosts have read "green", that is the group's cluster, and reading "blue" is the fault.
 	p.expectFaults(reads("green", 20), reads("green", 20), "", "")
 	p.expectFaults(reads("green", 20), reads("blue", 20), "", OtherCluster)
 }
 
-// `headgate clusters home` moves the group to a new main cluster, here named "next". The first host that completes the move confirms
-// the new cluster. A later host that ends up on a different cluster under the same name must not confirm its own.
+// `headgate clusters home` moves the group to a new main cluster, which the administrator has named "next". The first host that completes
+// the move, here a, confirms the cluster that it finds under that name ("green"). If host b later finds a different cluster under the same
+// name ("red"), b must not confirm that one.
 func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
 	p := newPair(t)
 	changed, changing, mistaken := reads("green", 20), reads("blue", 20), reads("red", 20)
@@ -89,8 +93,9 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p.expectFaults(reads("green", 18), reads("blue", 20), "", OtherCluster)
 }
 
-// All routes vanish from the cluster, and host a keeps serving them (LossGuardActive) because it suspects a faulty API server. If b has had
-// the routes and accepted their deletion, a is behind. If b is new and has never had them, b is the one at fault.
+// All routes vanish from the cluster. Host a keeps serving them (LossGuardActive), because it suspects a faulty API server. If host b has
+// had the routes and has accepted their deletion, a has missed a change. If b is a new host that has never had the routes, the fault is
+// b's.
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)
 	holding.LossGuardActive = true
@@ -106,14 +111,15 @@ func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 func TestPermanentDifferenceMakesNoHostBehind(t *testing.T) {
 	p := newPair(t)
 	p.expectFaults(reads("", 20), reads("", 21), "", "")
-	v := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)})
-	if v != Equal || p.a.StartListing(p.now) { // StartListing reports whether the host should read its sources again.
-		t.Errorf("the verdict is %d, or the host lists again", v)
+	verdict := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)})
+	if verdict != Equal || p.a.StartListing(p.now) { // StartListing reports whether the host should read its sources again.
+		t.Errorf("the verdict is %d, or the host lists again", verdict)
 	}
 }
 
-// Host a has missed the group's move from blue to green, so `headgate accept` on a must not move the group back. Once a has followed
-// the move, it may accept a rebuilt cluster under the same name.
+// The group has moved from "blue" to a new main cluster, "green", which the administrator has named "next" (Home). Host a has missed the
+// move, so `headgate accept` on a must not move the group back. Once a has followed the move, it may accept a rebuilt cluster under the
+// name "next".
 func TestAcceptDoesNotUndoAMissedChangeOfHome(t *testing.T) {
 	p := newPair(t)
 	moved := reads("green", 20)

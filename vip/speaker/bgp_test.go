@@ -16,14 +16,12 @@ import (
 // and a timeout of 0 checks the condition at once. wantStableAfter(wait, d) waits, and then checks that no VIP changes state for d.
 //
 // h.machine is the state machine of a host's VIP process, or nil once that process has ended. h.command runs a function on it.
-// convergenceTime is the time that routers get to process a change, and joinDelay is the notice that a host gives the other hosts
-// before it announces a VIP. The tests accept 90% of each, as a tolerance.
 
 // simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
 	host        *simHost
 	sessionDown bool
-	bfdFailed   bool
+	bfdFailed   bool       // BFD, which checks that the path to the routers works, reports a failure
 	withARP     netip.Addr // the address that is announced by both ARP and BGP
 	kernelOnly  netip.Addr // the address that works without the proxy
 	routes      []netip.Addr
@@ -108,6 +106,7 @@ func (h *simHost) viewOf(other *simHost) Server {
 }
 
 func TestAllHealthyHostsAnnounce(t *testing.T) {
+	// The first VIP is announced by BGP, and the second by ARP.
 	sim := startBGPGroup(t, MaxHosts, newVIP("198.51.100.1", withMode(ByAll)), newVIP("192.0.2.10"))
 	sim.runUntil("all announce", 0, sim.announcedBy(sim.hosts...))
 	sim.wantStable(time.Second)
@@ -119,6 +118,7 @@ func TestAllHealthyHostsAnnounce(t *testing.T) {
 	}
 	sim.hosts[0].proxyUp = false
 	sim.runUntil("a dead proxy withdraws", 60*time.Millisecond, sim.announcedBy(sim.hosts[1:]...))
+	// A VIP that all hosts announce has no owner, so it cannot be moved.
 	if err := sim.hosts[1].machine.move(sim.hosts[1].clock(), "198.51.100.1", sim.hosts[2].name); err == nil {
 		sim.fail("a VIP without an owner was moved")
 	}
@@ -131,6 +131,7 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	h := sim.hosts[0]
 	h.stop()
 	sim.runUntil("a withdrawal", time.Second, sim.announcedBy(sim.hosts[1:]...))
+	// convergenceTime is the time that routers get to process a change. The test accepts 90% of it, as a tolerance.
 	if took := sim.runUntil("the process ends", time.Second, func() bool { return h.machine == nil }); took < convergenceTime*9/10 {
 		sim.fail("it ended %s after its withdrawal", took)
 	}
@@ -142,6 +143,7 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	sim.runUntil("joining", time.Second, func() bool {
 		return sim.hosts[1].viewOf(h).Role == Joining && sim.hosts[2].viewOf(h).Role == Joining
 	})
+	// joinDelay is the notice that a host gives the other hosts before it announces a VIP. Again, 90% of it is enough.
 	if took := sim.runUntil("all hosts announce again", time.Second, sim.announcedBy(sim.hosts...)); took < joinDelay*9/10 {
 		sim.fail("it announced %s after the others heard of it", took)
 	}
@@ -172,6 +174,8 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 	}
 }
 
+// During a handover, both hosts must announce the VIP for convergenceTime, the time that routers get to process a change. The test accepts
+// 90% of that time, as a tolerance.
 func TestOldOwnerWithdrawsAfterTheNewOneAnnounces(t *testing.T) {
 	sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(ByOwner)))
 	old := sim.announcers(sim.vips[0].Addresses[0].IP)[0]
@@ -206,12 +210,12 @@ func TestHostWithoutASessionIsNotReliedOn(t *testing.T) {
 func TestProxiesThatCannotServe(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		v := newVIP("198.51.100.1", withMode(mode))
-		web, forwarded := v.Addresses[0].IP, netip.MustParseAddr("198.51.100.9")
-		v.Addresses = append(v.Addresses, Address{IP: forwarded})
+		web, kernelServed := v.Addresses[0].IP, netip.MustParseAddr("198.51.100.9")
+		v.Addresses = append(v.Addresses, Address{IP: kernelServed})
 		sim := startBGPGroup(t, 2, v)
 		for _, h := range sim.hosts {
 			h.proxyHangs = true
-			h.routers.kernelOnly = forwarded
+			h.routers.kernelOnly = kernelServed
 			h.routers.notifyHost()
 		}
 		sim.wantStableAfter(time.Second, time.Second)
@@ -221,9 +225,9 @@ func TestProxiesThatCannotServe(t *testing.T) {
 		for _, h := range sim.hosts {
 			h.proxyUp = false
 		}
-		sim.runUntil("dead proxies withdraw", 60*time.Millisecond, sim.announcedBy())
+		sim.runUntil("dead proxies withdraw", 60*time.Millisecond, sim.announcedBy()) // no host announces the address `web`
 		sim.run(time.Second)
-		if len(sim.announcers(forwarded)) == 0 {
+		if len(sim.announcers(kernelServed)) == 0 {
 			sim.fail("%s: an address that needs no proxy was withdrawn", mode)
 		}
 	}
@@ -271,7 +275,7 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 
 // After 20 random faults and their repair, all hosts must announce the ECMP VIP, and exactly one host the other VIP.
 func TestRandomFaultsWithBGP(t *testing.T) {
-	first, n := seedRange(t)
+	first, n := seedRange(t) // the first seed, and the usual number of random runs; this test makes a third of them
 	all := append(faults(),
 		fault{"session down", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(true) }},
 		fault{"session up", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(false) }})

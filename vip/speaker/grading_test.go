@@ -16,21 +16,22 @@ import (
 //   - SourceUnreadable (the cluster cannot be read), Starting and NoDaemon make it stale.
 //   - NodesUnreachable (most nodes are unreachable) makes it down.
 //
-// Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes state for d,
-// and wantStableAfter(wait, d) waits first. h.command calls a function on the host's state machine. An "ungraded" host runs release
-// 0.3, which sends no grade. With ECMP (ByAll), all hosts announce the VIP at once; in the other modes, only its owner does.
+// Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes its state for the
+// duration d, and wantStableAfter(wait, d) waits first. An "ungraded" host runs release 0.3, which sends no grade.
 
-// setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact NodesUnreachable.
+// setFaults replaces the host's faults, so a call without arguments makes it healthy. An ungraded host knows only the fact
+// NodesUnreachable.
 func (h *simHost) setFaults(facts ...grade.Fact) {
-	a := grade.Healthy()
+	assessment := grade.Healthy()
 	for _, fact := range facts {
 		if !h.ungraded || fact == grade.NodesUnreachable {
-			a = a.With(fact, "")
+			assessment = assessment.With(fact, "")
 		}
 	}
-	h.sim.addTrace("%s is %s", h.name, a)
-	h.grade = a
-	h.command(func(m *machine) { m.setGrade(h.clock(), a) })
+	h.sim.addTrace("%s is %s", h.name, assessment)
+	h.grade = assessment
+	// command calls the function on the host's state machine.
+	h.command(func(m *machine) { m.setGrade(h.clock(), assessment) })
 }
 
 // withoutGrade returns a message as release 0.3 writes and understands it.
@@ -70,10 +71,12 @@ func startGradedGroup(t *testing.T, hosts int, v VIP, ungraded ...int) *simulati
 		h.start()
 	}
 	sim.run(3 * time.Second)
-	clear(sim.longestOutage)
+	clear(sim.longestOutage) // the time before the first election does not count as an outage
 	return sim
 }
 
+// inEachMode runs the test for each way of announcing a VIP. With ARP and BGP, only the VIP's owner announces it. With ECMP (ByAll), all
+// hosts announce it at once.
 func inEachMode(t *testing.T, test func(t *testing.T, v VIP)) {
 	for name, mode := range map[string]Mode{"ARP": ByARP, "BGP": ByOwner, "ECMP": ByAll} {
 		t.Run(name, func(t *testing.T) { test(t, newVIP("192.0.2.10", withMode(mode))) })
@@ -88,7 +91,8 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 			faulty := before[0]
 			faulty.setFaults(fact)
 			sim.runUntil("the healthy host serves alone", 6*time.Second, sim.servedWithout(faulty))
-			partner := sim.hostAfter(faulty)
+			partner := sim.hostAfter(faulty) // the other host of the two
+			// The partner must see the same grade and faults as the faulty host itself.
 			own := faulty.machine.assessment()
 			seen := partner.machine.members[faulty.name].assessment()
 			if !own.Equal(seen) {
@@ -116,11 +120,12 @@ func TestGradeOverridesPreemptSettings(t *testing.T) {
 func TestCommonFaultMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, ungraded := range [][]int{nil, {0}, {1}, {2}, {0, 1}} {
-			for first := range 3 {
+			for firstToNotice := range 3 {
 				sim := startGradedGroup(t, 3, v, ungraded...)
 				for i, h := range sim.hosts {
-					// The hosts notice the outage after 0, 2.25 and 4.5 s, in an order that rotates with first. They recover in reverse order.
-					delay := time.Duration((first+i)%3) * 2250 * time.Millisecond
+					// The three hosts notice the outage after 0, 2.25 and 4.5 s, in an order that changes with each round of the enclosing loop. They
+					// recover in reverse order.
+					delay := time.Duration((firstToNotice+i)%3) * 2250 * time.Millisecond
 					sim.after(delay, func() { h.setFaults(grade.SourceUnreadable) })
 					sim.after(20*time.Second-delay, func() { h.setFaults() })
 				}
@@ -144,6 +149,8 @@ func TestNothingMovesBackToAHostThatIsNoBetter(t *testing.T) {
 	})
 }
 
+// A host that boots must not get the VIP before its daemon has read the cluster, whatever the state of its partner. The partner is healthy
+// ("current"), stale, or runs release 0.3.
 func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, partner := range []string{"current", "stale", "0.3"} {
@@ -158,6 +165,7 @@ func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 			if partner == "stale" {
 				other.setFaults(grade.SourceUnreadable)
 			}
+			// The host boots. At first its daemon does not run, and after 2 s the daemon is starting.
 			h.setFaults(grade.NoDaemon)
 			h.off = false
 			h.start()
@@ -208,6 +216,7 @@ func TestFlappingFaultIsDamped(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
 		h := sim.serving()[0]
+		// flap makes h faulty and healthy in turn, and returns how often h has lost the VIP.
 		flap := func(times int, faultyFor, healthyFor time.Duration) (departures int) {
 			for range times {
 				served := h.serves(v)
@@ -250,6 +259,7 @@ func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 					if impaired == hosts {
 						want = hosts
 					}
+					// The exact number is checked only if all hosts send their grades.
 					if got := len(sim.serving()); ungraded == nil && got != want {
 						sim.fail("%d hosts announce, want %d", got, want)
 					}
@@ -269,6 +279,7 @@ func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
 
 func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
+		// One of the two hosts runs release 0.3: first the host with the index 0, and then the other one.
 		for ungraded := range 2 {
 			sim := startGradedGroup(t, 2, v, ungraded)
 			first := sim.serving()[0]
@@ -287,7 +298,7 @@ func TestNoVIPGoesToAHostThatCannotServeIt(t *testing.T) {
 	sim.runUntil("an impeded VIP moves at once", 100*time.Millisecond, sim.ownedBy(second))
 	second.setFaults(grade.SourceUnreadable)
 	sim.wantStableAfter(time.Second, 8*time.Second)
-	sim.runUntil("it stays", 0, sim.ownedBy(second))
+	sim.runUntil("it stays", 0, sim.ownedBy(second)) // with the timeout 0, the condition must hold already
 }
 
 func TestAdministratorOverridesTheGrade(t *testing.T) {
@@ -296,6 +307,7 @@ func TestAdministratorOverridesTheGrade(t *testing.T) {
 	second := sim.hostAfter(first)
 	first.setFaults(grade.SourceUnreadable)
 	sim.runUntil("a handover", 6*time.Second, sim.ownedBy(second))
+	// The administrator moves the VIP back to the stale host, where it must stay.
 	second.command(func(m *machine) { _ = m.move(second.clock(), "192.0.2.10", first.name) })
 	sim.runUntil("the move", time.Second, sim.ownedBy(first))
 	sim.wantStable(8 * time.Second)

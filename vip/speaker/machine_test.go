@@ -14,16 +14,13 @@ import (
 
 // These tests run the failover logic for virtual IPs (VIPs) on simulated hosts, with a simulated clock and network.
 //
-//   - An owner is a host whose VIP process (the speaker) believes that it has the VIP. A holder is a host whose kernel has the address.
-//     kill ends only the speaker, so the address stays until it expires. powerOff removes the whole host.
-//   - pause suspends only the speaker, and freeze the whole host. The argument of resume is the start of a freeze, or 0 after a pause.
-//   - The first owner is the best-ranked host. Unless the VIP has noPreempt, that host takes the VIP back when it can.
-//   - heartbeatsTo[i] = false blocks a host's heartbeats to host i. l2To[i] = false blocks all its traffic to host i, including ARP.
-//   - newSimulation takes a seed, the number of hosts and the VIPs.
-//   - runUntil takes a description, a timeout and a condition, and returns the elapsed time.
-//   - A host's machine is its speaker's state machine, or nil while the speaker is not running. step lets it react to a change.
-//   - An address expires 2 s after its last refresh if another host could take over, and otherwise after a minute.
-//   - A transition is one change of a VIP's state (Init, Backup or Active) on one host.
+// The "speaker" is a host's VIP process. h.machine is the speaker's state machine, or nil while the speaker is not running. After a test
+// has changed that machine directly, h.step lets the machine react. sim.run advances the time. sim.runUntil takes a description, a timeout
+// and a condition, and returns the elapsed time.
+//
+// An "owner" is a host whose speaker believes that it has the VIP. A "holder" is a host whose kernel has the address. The two differ after
+// h.kill, which ends only the speaker, so that the address stays until it expires. An address expires 2 s after its last refresh if another
+// host could take over, and otherwise after a minute.
 
 // newVIP returns a VIP with one address on eth0.
 func newVIP(ip string, options ...func(*VIP)) VIP {
@@ -35,6 +32,8 @@ func newVIP(ip string, options ...func(*VIP)) VIP {
 	return v
 }
 
+// The first owner of a VIP is the best-ranked host. By default, that host takes the VIP back as soon as it can (preemption). These options
+// turn preemption off, or delay it.
 func noPreempt(v *VIP)                        { v.NoPreempt = true }
 func preemptAfter(d time.Duration) func(*VIP) { return func(v *VIP) { v.PreemptDelay = d } }
 
@@ -98,7 +97,8 @@ func (s *simulation) ownedBy(h *simHost) func() bool {
 	return func() bool { return slices.Equal(s.owners(s.vips[0]), []election.Host{h.name}) }
 }
 
-// wantStable runs the simulation for d, and checks that no VIP changes its state on any host.
+// wantStable runs the simulation for d, and checks that no transition happens. A transition is one change of a VIP's state (Init, Backup or
+// Active) on one host.
 func (s *simulation) wantStable(d time.Duration) {
 	s.t.Helper()
 	before := s.transitions
@@ -109,13 +109,14 @@ func (s *simulation) wantStable(d time.Duration) {
 }
 
 func TestLoneHostTakesTheVIP(t *testing.T) {
-	sim := newSimulation(t, 1, 1, newVIP("192.0.2.10"))
+	sim := newSimulation(t, 1, 1, newVIP("192.0.2.10")) // the seed, the number of hosts, and the VIPs
 	sim.hosts[0].start()
 	took := sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	if took > 150*time.Millisecond {
 		t.Errorf("a lone host took %s", took)
 	}
 	sim.wantStable(200 * time.Second)
+	// No other host could take over, so the address must have the long lifetime.
 	if sim.owner().machine.appliedLifetime != time.Minute {
 		t.Error("a lone host's address has the short lifetime")
 	}
@@ -145,7 +146,7 @@ func TestStartWithoutAMember(t *testing.T) {
 	sim.runUntil("one owner", time.Second, sim.oneOwnerEach)
 	sim.hosts[2].start()
 	sim.run(time.Second)
-	sim.owner()
+	sim.owner() // fails the test unless there is exactly one owner
 }
 
 func TestSpeakerKilled(t *testing.T) {
@@ -164,7 +165,7 @@ func TestSpeakerKilled(t *testing.T) {
 		sim.wantNoOutage()
 		old.start()
 		sim.run(time.Second)
-		sim.owner()
+		sim.owner() // fails the test unless there is exactly one owner
 		sim.wantNoOutage()
 	}
 }
@@ -176,7 +177,7 @@ func TestRestartAdopts(t *testing.T) {
 	h.start()
 	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	sim.run(time.Minute)
-	sim.longestOutage = map[string]time.Duration{}
+	sim.longestOutage = map[string]time.Duration{} // the time before the first election does not count as an outage
 	h.kill()
 	sim.run(30 * time.Second)
 	h.start()
@@ -196,7 +197,7 @@ func TestStopAlone(t *testing.T) {
 	sim.hosts[1].proxyUp = false
 	sim.hosts[1].start()
 	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
-	sim.longestOutage = map[string]time.Duration{}
+	sim.longestOutage = map[string]time.Duration{} // the time before the first election does not count as an outage
 	h.machine.stop(h.clock())
 	h.step()
 	if h.machine != nil {
@@ -274,7 +275,7 @@ func TestMoveFromAThirdHost(t *testing.T) {
 	wantRejected(third, "192.0.2.10", old.name, "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready")
 }
 
-// A released VIP comes back to a host when it is moved there.
+// A host that has released a VIP does not take it again, even if no other host can. The VIP comes back only when it is moved there.
 func TestReleaseAndMoveBack(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	old := sim.owner()
@@ -365,6 +366,7 @@ func TestPreferredReturns(t *testing.T) {
 
 func TestHostDies(t *testing.T) {
 	for name, die := range map[string]func(h *simHost){
+		// freeze suspends the whole host. Setting l2To[i] to false blocks all of a host's traffic to host i, including ARP.
 		"power off": func(h *simHost) { h.powerOff() },
 		"vanishes":  func(h *simHost) { h.freeze() },
 		"link down": func(h *simHost) {
@@ -373,8 +375,8 @@ func TestHostDies(t *testing.T) {
 			h.step()
 		},
 		"cut off": func(h *simHost) {
-			for _, o := range h.sim.hosts {
-				h.l2To[o.index], o.l2To[h.index] = false, false
+			for _, other := range h.sim.hosts {
+				h.l2To[other.index], other.l2To[h.index] = false, false
 			}
 		},
 	} {
@@ -399,8 +401,9 @@ func TestHostDies(t *testing.T) {
 	}
 }
 
-// A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to it, while the
-// owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host.
+// A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to the killed host, while
+// the owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host. The
+// map's value is the delay until the killed speaker starts again.
 func TestSuccessorIsKilledDuringHandover(t *testing.T) {
 	for name, restart := range map[string]time.Duration{
 		"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour,
@@ -475,6 +478,7 @@ func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	old := sim.owner()
 	other := sim.hostAfter(old)
+	// Setting heartbeatsTo[i] to false blocks only a host's heartbeats to host i.
 	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = false, false
 	sim.wantStable(time.Minute)
 	sim.wantNoOutage()
@@ -668,7 +672,7 @@ func TestOwnerProxyDiesAfterACommonHang(t *testing.T) {
 func TestForbidden(t *testing.T) {
 	sim := startGroup(t, 1, newVIP("192.0.2.10"))
 	h := sim.owner()
-	h.machine.setHealth(Health{Reason: "another host has this host's name"})
+	h.machine.setHealth(Health{Reason: "another host has this host's name"}) // not ready, and the default Cause is MustNotServe
 	h.step()
 	if len(sim.holders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != ProxyNotReady {
 		sim.fail("not given up")
@@ -703,7 +707,7 @@ func TestLeavingWithoutProxy(t *testing.T) {
 // host might be able to serve.
 func TestRestartWithoutProxy(t *testing.T) {
 	for _, heard := range []bool{true, false} {
-		want := 0
+		want := 0 // the expected number of holders
 		if heard {
 			want = 1
 		}
@@ -731,7 +735,7 @@ func TestRestartWithoutProxy(t *testing.T) {
 func TestLongPauseMovesTheVIP(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10", noPreempt))
 	old := sim.owner()
-	old.pause()
+	old.pause() // suspends only the speaker; the kernel keeps working
 	sim.run(10 * time.Second)
 	other := sim.hostAfter(old)
 	if !sim.ownedBy(other)() {
@@ -740,7 +744,7 @@ func TestLongPauseMovesTheVIP(t *testing.T) {
 	if gap := sim.longestOutage["192.0.2.10"]; gap > 500*time.Millisecond {
 		t.Errorf("nobody served for %s", gap)
 	}
-	old.resume(0)
+	old.resume(0) // the argument matters only after a freeze
 	sim.run(100 * time.Millisecond)
 	if !sim.ownedBy(other)() {
 		sim.fail("owners %v", sim.owners(sim.vips[0]))
@@ -785,6 +789,7 @@ func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 		t.Errorf("the other VIP is owned by %v", owners)
 	}
 	for _, h := range sim.hosts {
+		// In the status, OccupantMAC is the machine that has the address, and Intent says what this host is doing about the VIP.
 		s := h.machine.snapshot(h.clock()).VIPs[0]
 		if s.OccupantMAC != "aa:00:00:00:00:01" || s.Intent != "refuses to take it: aa:00:00:00:00:01 answers for it" {
 			t.Errorf("%s: occupant %q, %q", h.name, s.OccupantMAC, s.Intent)
@@ -802,7 +807,8 @@ func TestForgedAnnouncements(t *testing.T) {
 	for range 100 {
 		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
 		before := sim.now
-		// A forgery arrives every 110 ms. Before the next one, no response may be pending (defendAt), and the owner must have just announced.
+		// A forgery arrives every 110 ms. Before the next one, the owner must have responded. That is so if no response is still scheduled
+		// (defendAt), and the owner's last announcement is less than 150 ms old.
 		sim.runUntil("answered", 110*time.Millisecond, func() bool {
 			return state.defendAt.IsZero() && state.lastAnnounced.After(old.clock().Add(-150*time.Millisecond))
 		})
@@ -838,6 +844,7 @@ func TestSplitOnOneLink(t *testing.T) {
 		a.l2To[b.index], b.l2To[a.index] = false, false
 		sim.runUntil("two owners", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 2 })
 		a.l2To[b.index], b.l2To[a.index] = true, true
+		// maxSplitOnSameLink is the longest time for which two hosts on one layer 2 network may own the same VIP.
 		took := sim.runUntil("one owner", maxSplitOnSameLink, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
 		t.Logf("after %s", took)
 		sim.wantStable(30 * time.Second)
@@ -863,6 +870,7 @@ func TestDeafRival(t *testing.T) {
 	}
 }
 
+// By default, VIPs are spread over the hosts. Priorities pin a VIP to one host.
 func TestSpreadAndPinned(t *testing.T) {
 	var vips []VIP
 	for i := range 20 {
@@ -966,6 +974,7 @@ func TestInterfaceGone(t *testing.T) {
 	if took > 20*time.Millisecond {
 		t.Errorf("after %s", took)
 	}
+	// In the status, Obstacle says why the host cannot own the VIP.
 	if got := h.machine.snapshot(h.clock()).VIPs[0].Obstacle; got != "eth0 is down or does not exist" {
 		t.Error(got)
 	}
@@ -980,11 +989,11 @@ func TestDifferentConfigurations(t *testing.T) {
 	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"), newVIP("192.0.2.11"))
 	sim.hosts[0].start()
 	all := sim.vips
-	sim.vips = all[:1]
+	sim.vips = all[:1] // a host takes its configuration from sim.vips when it starts, so the second host gets only the first VIP
 	sim.hosts[1].start()
 	sim.run(2 * time.Second)
-	if u, _ := sim.hosts[0].machine.findVIP("192.0.2.11"); u.state != Active {
+	if state, _ := sim.hosts[0].machine.findVIP("192.0.2.11"); state.state != Active {
 		t.Error("nobody serves the VIP that only one host has")
 	}
-	sim.owner()
+	sim.owner() // fails the test unless the shared VIP has exactly one owner
 }

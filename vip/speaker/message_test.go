@@ -12,8 +12,8 @@ import (
 	"headgate/vip/served"
 )
 
-// drawMessage generates a random message. A message is the state that a host sends with its heartbeats: its health, one entry per
-// virtual IP (VIP), and requests to move VIPs.
+// drawMessage generates a random message. A message is the state that a host sends with its heartbeats: its health, one entry per virtual
+// IP (VIP), and requests to move VIPs. The second argument of Draw is only a label for the output of a failed test.
 func drawMessage(t *rapid.T) *message {
 	m := &message{
 		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(math.MaxInt64).Draw(t, "sequence"),
@@ -24,7 +24,7 @@ func drawMessage(t *rapid.T) *message {
 	for range rapid.IntRange(0, maxMACAddresses).Draw(t, "hardware") {
 		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
 	}
-	// An entry may offer its VIP to one of these host IDs, or to 0, which means no offer.
+	// An entry may offer its VIP to another host, the successor. OfferedTo is one of these host IDs, or 0 for no offer.
 	hosts := rapid.SliceOfNDistinct(rapid.Uint32Min(1), 1, maxSuccessors, rapid.ID[uint32]).Draw(t, "hosts")
 	const highestClaim = 3 // Claim, the host's relation to the VIP, has four values.
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
@@ -89,6 +89,7 @@ func TestLargestMessageFits(t *testing.T) {
 	}
 }
 
+// The first byte of a message is the version of its format, currently 1.
 func TestOtherVersion(t *testing.T) {
 	_, err := decode([]byte{version + 1, 0, 0})
 	const want = "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate"
@@ -150,7 +151,7 @@ func TestSummaryPrecedesTheGrade(t *testing.T) {
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
 	}
-	var readByRelease04 message // release 0.4 calls only addRecord
+	var readByRelease04 message // release 0.4 passes every extra record to addRecord, so this loop reads the message as that release does
 	for _, r := range sent.records() {
 		readByRelease04.addRecord(r)
 	}

@@ -12,11 +12,12 @@ import (
 // successive status snapshots.
 func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	var history ownerHistory
-	// observe passes in a snapshot with the given time, owner ("" for none) and status of host b. Only b has a priority.
-	// Reason is host a's own record of its last transition, which the history uses when a becomes the owner. update writes the history
-	// into the snapshot.
+	// observe passes a status snapshot of host a to the history, with the given time, owner ("" for none) and status of host b. It returns the
+	// snapshot, into which update has written the history.
 	observe := func(second int, owner election.Host, hostB MemberStatus) Status {
 		hostB.Host = "b"
+		// Views says that only b has a priority. Reason is host a's own record of its last transition. The history uses that reason when a itself
+		// becomes the owner.
 		s := Status{
 			Host: "a", Time: time.Unix(int64(second), 0), Members: []MemberStatus{hostB, {Host: "c", Alive: true, Ready: true}},
 			VIPs: []VIPStatus{{Name: "web", State: Backup, Reason: Adopted, Owner: owner, Views: []View{{Host: "b", Priority: 150}}}},
@@ -31,7 +32,7 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	observe(4, "", MemberStatus{Reason: "no heartbeat"})
 	observe(5, "a", healthy)
 	status := observe(6, "a", healthy)
-	// Many more moves must neither exceed the limit of the history nor change the snapshot above.
+	// Many more moves must neither exceed the limit of the history, nor change the snapshot in `status`.
 	for i := range 2 * maxOwnerChanges {
 		alternatingOwner := []election.Host{"b", "c"}[i%2]
 		if n := len(observe(7+i, alternatingOwner, healthy).OwnerChanges); n > maxOwnerChanges {

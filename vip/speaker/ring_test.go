@@ -25,7 +25,8 @@ func (s *simulation) moveTo(h *simHost) {
 	s.runUntil("moved", time.Second, s.ownedBy(h))
 }
 
-// seesHolders returns the condition that h lists exactly the given owner and draining hosts as holders, apart from h itself.
+// seesHolders returns a condition on h's list of holders. The list must have exactly the given owner and draining hosts, except for h
+// itself, which never lists itself. For example, seesHolders(c, c, b) means that c is the owner, and lists only the draining host b.
 func (s *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
 	var want []Holder
 	for _, other := range s.hosts {
@@ -59,7 +60,8 @@ func TestWhoHoldsConnections(t *testing.T) {
 			sim.runUntil(string(h.name)+" knows the holders", soon, sim.seesHolders(h, step.to, step.draining...))
 		}
 	}
-	// A draining host must stay in the list while its VIP process restarts, because its connections survive that.
+	// Now c owns the VIP, and a and b are draining. Host a must stay in c's list while a's VIP process restarts, because a's connections
+	// survive that.
 	a.kill()
 	a.start()
 	for range 1000 {
@@ -68,7 +70,7 @@ func TestWhoHoldsConnections(t *testing.T) {
 			sim.fail("%s had the holders %v during a restart", c.name, c.ringHolders)
 		}
 	}
-	// A host that is powered off is dropped after a grace period. The last draining host is dropped when its draining time ends.
+	// A host that is powered off, here a, is dropped after a grace period. Host b is dropped when its draining time (keepFlows) ends.
 	a.powerOff()
 	sim.runUntil("a dead host is left out", silentHolderGrace+time.Second, sim.seesHolders(c, c, b))
 	sim.runUntil("connections end", sim.keepFlows+soon, sim.seesHolders(c, c))
@@ -81,7 +83,7 @@ func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
 	old := sim.owner()
 	old.machine.stop(old.clock())
 	old.step()
-	// Wait until both the old and the new owner have the address on their interface.
+	// Wait until both the old and the new owner have the address on their interface. sim.holders lists the hosts whose kernel has it.
 	sim.runUntil("another host takes it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) > 1 })
 	sim.loss = 1 // drop all packets
 	sim.runUntil("the old one has stopped", time.Second, func() bool { return old.machine == nil })
@@ -115,6 +117,7 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 	if !noRing() {
 		sim.fail("got the holders %v and %v, want no ring", b.ringHolders, c.ringHolders)
 	}
+	// Upgrade host a.
 	a.kill()
 	sim.run(100 * time.Millisecond)
 	a.lacksRingSupport = false
@@ -126,7 +129,7 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 }
 
 // The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.
-// NextInRing returns the host to which a given host forwards packets. The test follows the ring from each running host.
+// NextInRing returns the host to which a given host forwards packets. The test follows the ring from each running host, until it reaches b.
 func TestNext(t *testing.T) {
 	wantPathFrom := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}
 	ring := []Holder{{Host: "a"}, {Host: "b", Ended: true}, {Host: "c"}, {Host: "d"}}

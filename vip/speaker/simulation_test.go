@@ -58,7 +58,7 @@ func faults() []fault {
 			h.kill()
 			sim.after(sim.randomDuration(0, 3*time.Second), h.start)
 		}},
-		{"start", onHost(func(h *simHost) { h.off = false; h.start() })},
+		{"start", onHost(func(h *simHost) { h.off = false; h.start() })}, // powers the host on, and starts its VIP process
 		{"power off", onHost(func(h *simHost) { h.powerOff() })},
 		{"proxy dies", onHost(func(h *simHost) { h.proxyUp = false })},
 		{"proxy is back", onHost(func(h *simHost) { h.proxyUp = true })},
@@ -95,7 +95,8 @@ func faults() []fault {
 			h.freeze()
 			sim.after(sim.randomDuration(10*time.Millisecond, 5*time.Second), func() { h.resume(begin) })
 		}},
-		// The first two cuts block only heartbeats. The next two block all traffic, including ARP.
+		// heartbeatsTo and l2To say which hosts a host can reach. The first two cuts block only heartbeats. The other cuts block the layer 2
+		// network, and so all traffic, including ARP.
 		{"cut sessions", func(_ *simulation, h, other *simHost) {
 			h.heartbeatsTo[other.index], other.heartbeatsTo[h.index] = false, false
 		}},
@@ -108,7 +109,7 @@ func faults() []fault {
 			}
 		}},
 		{"heal", func(sim *simulation, _, _ *simHost) { sim.healNetwork() }},
-		{"loss", func(sim *simulation, _, _ *simHost) {
+		{"loss", func(sim *simulation, _, _ *simHost) { // sets the probabilities that a packet is lost or duplicated
 			sim.loss = 0.2 * sim.rand.Float64()
 			sim.duplicates = 0.3 * sim.rand.Float64()
 		}},
@@ -122,7 +123,7 @@ func faults() []fault {
 		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.SourceUnreadable) })},
 		{"become current", onHost(func(h *simHost) { h.setFaults() })},
 		{"stop", onHost(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
-		// The administrator moves a random VIP to the other host, or makes h give one up.
+		// The administrator moves a random VIP to the other host ("move"), or makes h give up a random VIP ("release").
 		{"move", func(sim *simulation, h, other *simHost) {
 			h.command(func(m *machine) { _ = m.move(h.clock(), sim.vips[sim.rand.IntN(len(sim.vips))].Name, other.name) })
 		}},
@@ -141,10 +142,10 @@ func faults() []fault {
 			}
 		}},
 		{"address deleted", func(sim *simulation, h, _ *simHost) {
-			clear(h.kernel)
+			clear(h.kernel) // removes all addresses from the host's fake kernel
 			h.command(func(m *machine) { m.kernelChanged() })
 		}},
-		{"kernel refuses", func(sim *simulation, h, _ *simHost) {
+		{"kernel refuses", func(sim *simulation, h, _ *simHost) { // for a while, adding an address fails
 			h.applyErr = errNoLink
 			sim.after(sim.randomDuration(time.Millisecond, 3*time.Second), func() { h.applyErr = nil })
 		}},
@@ -156,7 +157,8 @@ func (h *simHost) setLinkUp(up bool) {
 	h.command(func(m *machine) { m.kernelChanged() })
 }
 
-// command calls do on the host's state machine, as an event of its current process.
+// command calls do on the state machine of the host's current VIP process, which h.boot identifies. If that process is paused, the call
+// happens when it resumes.
 func (h *simHost) command(do func(m *machine)) { h.deliver(h.boot, do) }
 
 func (s *simulation) healNetwork() {
@@ -197,6 +199,7 @@ func (s *simulation) wantRecovery() {
 	s.repair()
 	s.run(4 * time.Second)
 	s.repair() // a host that was still stopping must be started again
+	// A host whose health grade has recovered may have to wait up to maxRecoveryDelay before it can take its VIPs back.
 	s.runUntil("the group converges", time.Minute+maxRecoveryDelay, s.isConverged)
 	s.run(time.Second)
 	s.wantStable(5 * time.Second)
@@ -205,8 +208,8 @@ func (s *simulation) wantRecovery() {
 	}
 }
 
-// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the winner of the election,
-// unless preemption is off or the administrator has moved the VIP.
+// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the host that wins an election
+// among healthy hosts, unless preemption is off, or the administrator has moved the VIP and so pinned it to its owner.
 func (s *simulation) isConverged() bool {
 	for _, v := range s.vips {
 		owners := s.owners(v)
@@ -231,7 +234,7 @@ func (s *simulation) isConverged() bool {
 // TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
 	first, n := seedRange(t)
-	longest := map[string]time.Duration{} // the longest time with two owners, for each kind of conflict
+	longest := map[string]time.Duration{} // for each kind of conflict, the longest time for which a VIP had two owners
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			sim := randomSimulation(t, seed)
@@ -332,19 +335,20 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 }
 
 // TestEveryPairOfFaults injects ordered pairs of faults, each in eight variants (see runFaultPair). To save time, it normally runs one
-// variant of every third pair. If HEADGATE_TEST_SCHEDULES is set, it runs all of them.
+// variant of every third pair. If HEADGATE_TEST_SCHEDULES is set, it runs all variants of all pairs.
 func TestEveryPairOfFaults(t *testing.T) {
 	const variants = 8
 	runAll := os.Getenv("HEADGATE_TEST_SCHEDULES") != ""
-	for i, a := range faults() {
-		t.Run(a.name, func(t *testing.T) {
-			for j, b := range faults() {
+	for i, firstFault := range faults() {
+		t.Run(firstFault.name, func(t *testing.T) {
+			for j, secondFault := range faults() {
 				for variant := range variants {
 					// The formula for the variant only serves to spread the variants over the pairs.
 					isSampled := (i+j)%3 == 0 && variant == (i*7+j)%variants
 					if runAll || isSampled {
+						// The eight variants of a pair get consecutive seeds, which cover all values of the lowest three bits.
 						uniqueSeed := uint64(i*1000 + j*10 + variant)
-						runFaultPair(t, uniqueSeed, a, b)
+						runFaultPair(t, uniqueSeed, firstFault, secondFault)
 					}
 				}
 			}
@@ -352,9 +356,9 @@ func TestEveryPairOfFaults(t *testing.T) {
 	}
 }
 
-// runFaultPair injects a and then b. The lowest three bits of the seed select the variant: two or three hosts, whether a hits the
-// owner or a backup, and a short or long delay before b.
-func runFaultPair(t *testing.T, seed uint64, a, b fault) {
+// runFaultPair injects firstFault and then secondFault. The lowest three bits of the seed select the variant: two or three hosts, whether
+// the first fault hits the owner or another host, and a short or long delay before the second fault.
+func runFaultPair(t *testing.T, seed uint64, firstFault, secondFault fault) {
 	t.Helper()
 	hostCount := 2 + int(seed%2)
 	hitsBackup := seed&2 != 0
@@ -369,16 +373,16 @@ func runFaultPair(t *testing.T, seed uint64, a, b fault) {
 	if hitsBackup {
 		victim = sim.hostAfter(victim)
 	}
-	sim.addTrace("%s: %s", a.name, victim.name)
-	a.do(sim, victim, sim.hostAfter(victim))
+	sim.addTrace("%s: %s", firstFault.name, victim.name)
+	firstFault.do(sim, victim, sim.hostAfter(victim))
 	delay := 15 * time.Millisecond
 	if hasLongDelay {
 		delay = 700 * time.Millisecond
 	}
 	sim.run(delay)
 	victim = sim.hosts[sim.rand.IntN(len(sim.hosts))]
-	sim.addTrace("%s: %s", b.name, victim.name)
-	b.do(sim, victim, sim.hostAfter(victim))
+	sim.addTrace("%s: %s", secondFault.name, victim.name)
+	secondFault.do(sim, victim, sim.hostAfter(victim))
 	sim.run(4 * time.Second)
 	sim.wantRecovery()
 }

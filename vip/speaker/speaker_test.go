@@ -30,6 +30,7 @@ type testHost struct {
 	held []Address  // the addresses in the fake kernel
 }
 
+// Publish sends the host's state to its peer, without blocking. The message is dropped if the peer's Speaker has ended.
 func (h *testHost) Publish(state []byte) {
 	go func() {
 		select {
@@ -112,6 +113,7 @@ func TestRun(t *testing.T) {
 		if a.owns() == b.owns() {
 			t.Fatalf("owners: %t and %t", a.owns(), b.owns())
 		}
+		// owner is the host that has won the election. The name stays, although the VIP moves back and forth.
 		owner, other := a, b
 		if b.owns() {
 			owner, other = b, a
@@ -119,8 +121,8 @@ func TestRun(t *testing.T) {
 		if err := owner.Move(t.Context(), "192.0.2.10", other.name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Millisecond) // lets the hosts exchange their messages
-		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Pinned {
+		time.Sleep(time.Millisecond)                                         // lets the hosts exchange their messages
+		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Pinned { // Pinned marks a VIP that was moved manually
 			t.Errorf("not moved: %+v", other.Status().VIPs[0])
 		}
 		if err := owner.Drain(t.Context()); err != nil {
@@ -140,6 +142,7 @@ func TestRun(t *testing.T) {
 		if err := owner.Undrain(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		// Release makes the host give the VIP up, although no other host can take it.
 		if err := owner.Release(t.Context(), "192.0.2.10"); err != nil {
 			t.Fatal(err)
 		}

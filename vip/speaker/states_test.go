@@ -11,30 +11,24 @@ import (
 	"headgate/vip/served"
 )
 
-// These tests check that a virtual IP (VIP) moves to the edge host that serves the best version of the Kubernetes cluster's objects
-// (its "state"), and does not move without need. A site is a simulated cluster with its edge hosts, and run(n) advances it by n
-// seconds. Each site runs two elections with the same inputs: mainGroup moves the VIP by health, and controlGroup does not.
+// These tests check that a virtual IP (VIP) moves to the edge host that serves the best version of the Kubernetes cluster's objects (its
+// "state"), and does not move without need. For example, suppose that host a owns the VIP, and loses its connection to the API server. The
+// cluster then changes from version 3 to version 4, which only host b receives. The VIP must move to b.
 //
-// For example, suppose that host a owns the VIP, and loses its connection to the API server. The cluster then changes from version 3 to
-// version 4, which only host b receives. The VIP must move to b.
-//
-// Each host has a tracker, which compares its state with the other hosts' states, and whose memory survives a reboot. A host that seems
-// to be behind makes a "listing": it reads the whole cluster again. A VIP is Active on the hosts that serve it, and Backup on the
-// others. Only in the mode ByAll (BGP with ECMP) do several hosts serve it at once.
-//
-// A host is "misconfigured" if its proxy serves another cluster, outdated traffic weights or no routes. newSite takes a seed, the number
-// of hosts and the VIP.
+// A site is a simulated cluster with its edge hosts, and site.run(n) advances it by n seconds. Each site runs two elections for the VIP
+// with the same inputs. The election mainGroup moves the VIP to healthier hosts. The election controlGroup does not, and serves as a
+// baseline.
 
 // handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
 const handoverDeadline = 15 * time.Second
 
-// servesWorseThan compares what two hosts really serve, not what they report. A missed change counts once the other host has had it
-// for longer than lag. Hosts of release 0.4 are exempt, because they do not report their state.
+// servesWorseThan compares what two hosts really serve, not what they report. A change that e has missed counts once the other host has had
+// it for longer than lag. Hosts of release 0.4 are exempt, because they do not report their state.
 func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	switch {
 	case e.runsRelease04 || other.runsRelease04:
 		return false
-	case e.misconfigured || other.misconfigured:
+	case e.misconfigured || other.misconfigured: // a misconfigured host serves another cluster, outdated traffic weights or no routes
 		return !other.misconfigured
 	case other.hasFault(grade.NodesUnreachable) && !e.hasFault(grade.NodesUnreachable) && e.probesNodes():
 		return false // an outdated state is better than being unable to reach the pods
@@ -42,20 +36,20 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	if e.version >= other.version {
 		return false
 	}
-	firstMissedAt := other.appliedAt[e.version+1]
+	firstMissedAt := other.appliedAt[e.version+1] // when the other host began to serve the first version that e lacks
 	return e.site.now.Sub(firstMissedAt) > lag
 }
 
 func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
 
-// probesNodes reports whether the host's daemon is up, so that the absence of the fault NodesUnreachable means that the nodes are
-// reachable.
+// probesNodes reports whether the host's daemon is up, and so probes the nodes. Only then does the absence of the fault NodesUnreachable
+// prove that the host can reach the nodes.
 func (e *edgeHost) probesNodes() bool {
 	return !e.hasFault(grade.DaemonLost) && !e.hasFault(grade.Starting)
 }
 
-// checkMove is called whenever the host takes or leaves the VIP. It checks that traffic never moves to a host that serves worse,
-// unless the better host is being drained.
+// checkMove is called whenever the host takes the VIP (t.To is Active) or leaves it (t.To is Backup). It checks that traffic never moves to
+// a host that serves worse, unless the better host is being drained.
 func (e *edgeHost) checkMove(t Transition) {
 	const usualLag = 2 * time.Second
 	s := e.site
@@ -80,10 +74,11 @@ func (s *site) checkSettled() {
 	if servingCount == 0 {
 		s.fail("no host serves")
 	}
-	if servingCount > 1 && s.vip.Mode != ByAll {
+	if servingCount > 1 && s.vip.Mode != ByAll { // only in the mode ByAll (BGP with ECMP) do several hosts serve a VIP at once
 		s.fail("%d hosts serve, want one", servingCount)
 	}
 	for _, e := range s.vipOwners(mainGroup) {
+		// isBetter reports whether the other host would serve better than e.
 		isBetter := func(other *edgeHost) bool {
 			// If the host with the newer state lacks installed files, each host is better in one respect, so the VIP may stay.
 			onlyOtherLacksFiles := other.hasFault(grade.FilesMissing) && !e.hasFault(grade.FilesMissing)
@@ -131,7 +126,7 @@ func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 		}
 		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, canRevealFault) {
 			e.die()
-			e.edgeFaults = edgeFaults{}
+			e.edgeFaults = edgeFaults{} // clears all earlier faults
 			do(e)
 			e.boot()
 			e.site.run(1)
@@ -152,6 +147,7 @@ func (e *edgeHost) die() {
 	}
 }
 
+// repair ends the host's faults. A misconfigured host needs a restart of its daemon, so that it loads the right state.
 func (e *edgeHost) repair() {
 	e.edgeFaults = edgeFaults{}
 	if e.poweredOff {
@@ -161,8 +157,8 @@ func (e *edgeHost) repair() {
 	}
 }
 
-// In these faults, "the source" is the cluster's API server, and a "push" is an update of the proxy's configuration. "Shares" are the
-// weights that split traffic between clusters.
+// In these faults, "the source" is the cluster's API server, and "the standby cluster" is a second cluster that the hosts read. A "push" is
+// an update of the proxy's configuration. "Shares" are the weights that split traffic between clusters.
 var stateFaults = []stateFault{
 	{"loses the source", func(e *edgeHost) { e.noSource = true }},
 	{"the API server fails", onAll(func(e *edgeHost) { e.noSource = true })},
@@ -192,7 +188,7 @@ var stateFaults = []stateFault{
 	{"boots with old shares", afterReboot(func(e *edgeHost) { e.oldShares = true })},
 	{"is reinstalled without routes", afterReboot(func(e *edgeHost) {
 		e.empty = true
-		e.tracker = nil // The new disk has no memory of earlier states.
+		e.tracker = nil // The tracker compares the host's state with the other hosts' states. A new disk has none of its saved memory.
 	})},
 }
 
@@ -263,7 +259,7 @@ func (s *site) causeFault() {
 // inEachSite runs the test for ARP, BGP and ECMP, each time with two hosts. The first host has the higher priority.
 func inEachSite(t *testing.T, test func(s *site, first, second *edgeHost)) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		s := newSite(t, 1, 2, v).start()
+		s := newSite(t, 1, 2, v).start() // seed 1, two hosts
 		test(s, s.edges[0], s.edges[1])
 	})
 }
@@ -275,7 +271,7 @@ func (s *site) expect(condition bool, description string) {
 	}
 }
 
-// The hosts poll the API server's /readyz every 3 s, and some polls time out. In the second half of the test, the cluster also changes.
+// Four hosts poll the API server's /readyz every 3 s, and some polls time out. In the second half of the test, the cluster also changes.
 func TestSlowAPIServerMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for seed, slowProbability := range []float64{0.1, 0.25, 0.5} {
@@ -311,6 +307,8 @@ func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 	})
 }
 
+// A host that seems to be behind the others makes a "listing": it reads the whole cluster again. Neither a lag of one second nor a daemon
+// that is busy building the configuration may cause a listing or a move.
 func TestUsualLagAndSlowBuildsMoveNothing(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		first.lateBy = time.Second
@@ -324,18 +322,20 @@ func TestUsualLagAndSlowBuildsMoveNothing(t *testing.T) {
 	})
 }
 
+// A host whose watch misses a change must notice that, and catch up by listing the whole cluster again, before the VIP has to move.
 func TestNewListingCuresAStalledWatch(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		first.stalledWatch = true
 		s.changeCluster()
 		s.run(60)
 		s.expect(s.moves == 0, "nothing moves")
-		s.expect(first.version == 1, "the first host has caught up")
+		s.expect(first.version == 1, "the first host has caught up") // the cluster began with version 0
 		s.expect(first.listings == 1, "one listing is enough")
 		s.expect(second.listings == 0, "the healthy host does not list again")
 	})
 }
 
+// The first host receives every change 20 s late, which is longer than handoverDeadline. Listing the cluster again does not cure that.
 func TestUniformlyLateWatchHandsOver(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
 		first.lateBy = 20 * time.Second
@@ -380,14 +380,14 @@ func TestDrainOverridesAWrongCluster(t *testing.T) {
 
 func TestRollingUpgradeMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		s := newSite(t, 1, 3, v)
+		s := newSite(t, 1, 3, v) // seed 1, three hosts
 		for _, e := range s.edges {
 			e.runsRelease04 = true
 		}
 		s.start()
 		for _, e := range s.edges {
 			e.runsRelease04 = false
-			e.tracker = nil // Release 0.4 has saved no memory.
+			e.tracker = nil // Release 0.4 has saved nothing about earlier states.
 			e.startDaemon()
 			s.changeCluster()
 			s.run(150)
@@ -408,7 +408,8 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		sim := startGradedGroup(t, 2, newVIP("192.0.2.10"))
 		newer := sim.owner()
 		older := sim.hostAfter(newer)
-		// becomeStale cuts a host off from the API server, and gives it a state with its own checksum (Digest) and time (AsOf).
+		// becomeStale cuts a host off from the API server, and gives it a state. A higher version has a later time (AsOf), and another checksum
+		// (Digest). Both hosts get the same Scope, because only then can their states be compared.
 		becomeStale := func(h *simHost, version uint32) {
 			h.setFaults(grade.SourceUnreadable)
 			h.command(func(m *machine) {

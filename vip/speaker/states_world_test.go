@@ -5,9 +5,9 @@ package speaker
 // compares the hosts' versions, and the real VIP state machine. To cover minutes quickly, it has a perfect network and steps of one
 // second. world_test.go simulates the network and the kernel instead.
 //
-// In each step, the hosts read the cluster, exchange reports about their versions, assess their own health and elect the VIP's owner.
-// A host's grade is its level of health. Each observed problem (a grade.Fact), such as a full disk, can lower it.
-// There is only one VIP, so vipStates[0] is always its state.
+// In each step, the hosts read the cluster, exchange reports about their versions, assess their own health and elect the VIP's owner. A
+// host's grade is its level of health. Each observed problem (a grade.Fact), such as a full disk, can lower it. There is only one VIP, so a
+// state machine's vipStates[0] is always the state of that VIP.
 
 import (
 	"fmt"
@@ -23,7 +23,8 @@ import (
 	"headgate/vip/served"
 )
 
-// Each host runs two state machines with the same inputs, which take part in separate elections. These are their indexes.
+// Each host runs two state machines with the same inputs, which take part in two separate elections, called groups. These are their indexes
+// in edgeHost.machines.
 const (
 	mainGroup    = iota // moves the VIP to healthier hosts
 	controlGroup        // has those moves turned off (vip.moveByGrade), as a baseline
@@ -76,8 +77,8 @@ type edgeHost struct {
 	daemonStoppedAt time.Time // zero while the daemon runs
 
 	version          int           // the index in site.versions of the version that the proxy serves
-	appliedAt        []time.Time   // by version
-	misconfigured    bool          // its proxy serves another cluster, outdated shares or no routes
+	appliedAt        []time.Time   // for each version, when the proxy began to serve it
+	misconfigured    bool          // its proxy serves another cluster, outdated traffic weights or no routes
 	state            *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
 	lastListStart    time.Time     // the start of the last completed listing of the cluster
 	pendingListStart time.Time     // the start of a listing that has not finished
@@ -85,7 +86,7 @@ type edgeHost struct {
 	tracker          *served.Tracker
 	lastSentReport   served.Report // the last report that this host has sent to the others
 	fitness          Fitness       // the grade and a summary of the served version, which are the inputs of the state machines
-	machines         [2]*machine   // by group
+	machines         [2]*machine   // one for mainGroup, and one for controlGroup
 	published        [2]*message   // the last message of each machine
 }
 
@@ -159,9 +160,10 @@ func (s *site) step(d time.Duration) {
 	s.elect(controlGroup)
 }
 
-// elect runs the state machines of one group until they have settled, for at most four rounds within the current second.
+// elect runs the election of one group for the current second.
 func (s *site) elect(group int) {
-	for changed := true; changed; { // first, every host publishes its health, so that no host decides on outdated information
+	// First, every host publishes its health until nothing changes any more, so that no host decides on outdated information.
+	for changed := true; changed; {
 		changed = false
 		for _, e := range s.edges {
 			if e.poweredOff {
@@ -174,6 +176,8 @@ func (s *site) elect(group int) {
 			}
 		}
 	}
+	// Then the hosts decide in rounds, until no move is in progress. The rounds are joinDelay (300 ms) apart, which is the notice that a host
+	// gives the others before it announces a VIP. So four rounds fit into the second.
 	busy := true
 	for round := 0; busy && round < 4; round++ {
 		now := s.now.Add(time.Duration(round) * joinDelay)
@@ -209,18 +213,19 @@ func (e *edgeHost) updateHealth(group int) bool {
 	if newGrade || last == nil {
 		return true
 	}
-	// A host "holds back" while it takes no VIP from an equally healthy host, for example just after it has recovered.
+	// HoldsBack tells the others that the host takes no VIP from an equally healthy host, for example just after it has recovered.
 	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.draining
 }
 
-// decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
+// decide runs one decision of the state machine, and reports whether a move is in progress. Before a machine takes a VIP, it may send an
+// ARP probe to find out whether another host has the address. Here, such a probe ends at once, and without a response.
 func (e *edgeHost) decide(group int, now time.Time) bool {
 	m := e.machines[group]
 	state := m.vipStates[0]
 	claimBefore := m.claimOf(state)   // a claim tells the others that this host owns the VIP, or is about to take it
 	successorBefore := state.offer.to // the host that this one has asked to take over the VIP
 	m.decide(state, now)
-	if state.takeoverProbe.token != 0 { // the machine waits for a probe
+	if state.takeoverProbe.token != 0 { // the machine waits for the result of an ARP probe
 		m.handleProbeResult(now, probeResult{token: state.takeoverProbe.token, vip: state.id})
 	}
 	changed := claimBefore != m.claimOf(state) || successorBefore != state.offer.to
@@ -229,7 +234,7 @@ func (e *edgeHost) decide(group int, now time.Time) bool {
 	return changed || waitsForTimer
 }
 
-// publish delivers the host's message to all other running hosts.
+// publish delivers the host's message, which describes its health and its claim to the VIP, to all other running hosts.
 func (e *edgeHost) publish(group int, now time.Time) {
 	e.published[group] = e.machines[group].buildMessage(now)
 	for _, other := range e.site.edges {
@@ -241,11 +246,11 @@ func (e *edgeHost) publish(group int, now time.Time) {
 		if m.members[host] == nil {
 			m.members[host] = newMember(host, now)
 		}
-		understood := *e.published[group]
+		received := *e.published[group]
 		if other.runsRelease04 {
-			understood.LoadedConfig = served.Summary{} // release 0.4 does not know this field
+			received.LoadedConfig = served.Summary{} // release 0.4 does not know this field
 		}
-		before, _ := m.members[host].updateState(now, &understood, nil)
+		before, _ := m.members[host].updateState(now, &received, nil) // stores the message, and returns the host's previous one
 		m.handleClaimChanges(now, m.members[host], before)
 	}
 }
@@ -262,7 +267,7 @@ func (e *edgeHost) boot() {
 			Host: election.Host(e.name), VIPs: []VIP{v}, ExpectedMembers: len(e.site.edges) - 1, IgnoreGrade: group == controlGroup,
 			Timing: Timing{}.withDefaults(), Log: slog.New(slog.DiscardHandler),
 		}, e.site.rand.Uint64())
-		m.launchProbe = func(probe) {}
+		m.launchProbe = func(probe) {} // sends no ARP probe; decide supplies the result
 		m.proxyHealth.Ready = true
 		m.links[v.Addresses[0].Interface] = Link{Up: true}
 		m.vipStates[0].state = Backup
@@ -273,6 +278,7 @@ func (e *edgeHost) boot() {
 	e.startDaemon()
 }
 
+// powerOff stops the host. The other hosts notice at once that its heartbeats have stopped.
 func (e *edgeHost) powerOff() {
 	e.poweredOff = true
 	for _, other := range e.site.edges {
@@ -320,7 +326,7 @@ func (e *edgeHost) readCluster() {
 	case e.noSource:
 		e.pendingListStart = s.now // the daemon lists again when the API server is back
 	case e.failingPush || e.slowBuild: // No change reaches the proxy.
-	case !e.pendingListStart.IsZero() && !e.stalledLists: // A listing finishes.
+	case !e.pendingListStart.IsZero() && !e.stalledLists: // The pending listing finishes, and yields the newest version.
 		e.lastListStart = e.pendingListStart
 		e.pendingListStart = time.Time{}
 		e.serveVersion(len(s.versions) - 1)
@@ -329,11 +335,12 @@ func (e *edgeHost) readCluster() {
 			e.serveVersion(e.version + 1)
 		}
 	}
+	// Each source of objects is identified by one bit. ListedAt is the time as of which the host has read all of that source.
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
 		{Bit: served.MainSourceBit, Failing: e.noSource || e.slowReadyz, ListedAt: e.lastListStart}, // the main cluster
 		{Bit: 2, Failing: e.noStandby, ListedAt: e.lastListStart},                                   // the standby cluster
 	}})
-	if e.tracker.StartListing(s.now) {
+	if e.tracker.StartListing(s.now) { // the tracker suspects that the host is behind, and asks for a new listing
 		e.pendingListStart = s.now
 		e.listings++
 	}
@@ -345,8 +352,8 @@ func (e *edgeHost) serveVersion(version int) {
 	for len(e.appliedAt) <= version {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
-	// Only states with the same Scope can be compared. Shares stands for the weights of the clusters, and SharesRevision
-	// counts their changes.
+	// Sums holds the checksums of the served objects. They can be compared only between states with the same Scope. Shares stands for the
+	// weights that split traffic between clusters, and SharesRevision counts their changes.
 	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", SharesRevision: 2}
 	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {
@@ -387,10 +394,10 @@ func (e *edgeHost) assessHealth() {
 		}
 		return
 	}
-	a := grade.Healthy()
+	assessment := grade.Healthy()
 	add := func(fact grade.Fact, applies bool) {
 		if applies {
-			a = a.With(fact, "")
+			assessment = assessment.With(fact, "")
 		}
 	}
 	add(grade.Starting, e.state == nil)
@@ -400,7 +407,7 @@ func (e *edgeHost) assessHealth() {
 	add(grade.FilesMissing, e.noFiles)
 	add(grade.DiskUnwritable, e.fullDisk)
 	add(grade.NodesUnreachable, e.lostNodes && e.state != nil)
-	e.fitness = Fitness{Assessment: a}
+	e.fitness = Fitness{Assessment: assessment}
 	if !e.runsRelease04 {
 		e.fitness.LoadedConfig = e.tracker.Summary(now)
 	}

@@ -52,7 +52,7 @@ func (h *simHost) heartbeatLoop(boot uint64) {
 }
 
 func (h *simHost) sendState() {
-	if h.state == nil || h.dying {
+	if h.state == nil || h.dying { // a dying process is about to be killed, before it can send another heartbeat
 		return
 	}
 	for _, other := range h.sim.hosts {
@@ -76,10 +76,11 @@ func (h *simHost) sendState() {
 	}
 }
 
+// receive handles a heartbeat that the process with the given boot number has sent from the host `from`.
 func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 	h.deliver(h.boot, func(m *machine) {
-		// Like vip/heartbeat, drop a packet if its process is known to have crashed, if a newer process has replaced it, or if it ended
-		// before any of its packets was accepted.
+		// Like vip/heartbeat, drop the packet in three cases: the sending process is known to have crashed, a newer process has replaced it, or
+		// it has ended before any of its packets was accepted.
 		senderAlive := from.machine != nil && from.boot == boot
 		knownCrashed := h.crashedBoot[from.index] == boot
 		replaced := boot < h.acceptedBoot[from.index]
@@ -104,6 +105,7 @@ func (h *simHost) timeoutLoop(boot uint64) {
 	}
 	for i, other := range h.sim.hosts {
 		quiet := h.alive[i] && h.sim.now-h.lastHeard[i] > quietAfter
+		// h.quiet remembers the result of the previous check, so that a quiet host is reported only once.
 		if h.running() && quiet && !h.quiet[i] {
 			h.deliver(boot, func(m *machine) {
 				m.handleMemberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberQuiet, Reason: "nothing for 100ms"})

@@ -25,7 +25,7 @@ type simHost struct {
 	boot         uint64   // counts the starts of the process, so that events for an earlier process can be dropped
 	paused       bool     // the process is paused, but the kernel still works
 	isFrozen     bool     // the whole host is frozen, like a virtual machine during a migration
-	off          bool
+	off          bool     // the host is powered off
 	queuedEvents []func() // the events that the process will handle when it resumes
 	timerID      uint64   // the ID of the latest timer; earlier timers are ignored
 
@@ -35,13 +35,16 @@ type simHost struct {
 	kernel           map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
 	watchedAddresses []Address                 // another machine's announcement of one of these addresses is reported as a conflict
 	applyErr         error                     // if set, the kernel refuses to add or refresh addresses
-	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set in between.
+	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set from that
+	// announcement until the process has been killed.
 	diesAfterAnnouncing, dying bool
-	// linkErr is the error that Link returns.
+	// linkErr is the error that the fake kernel returns when the process looks up its network interface.
 	linkErr error
 
+	// After a host has handed a VIP over, it may still have open connections on that VIP, which it drains. The other hosts forward the packets
+	// of those connections from one host to the next, in a ring.
 	drainDeadlines   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
-	ringHolders      map[string][]Holder  // by VIP name: the last list passed to Config.OnHoldersChange
+	ringHolders      map[string][]Holder  // by VIP name: the other hosts that may still have connections, as last reported
 	lacksRingSupport bool                 // simulates a release that cannot forward other hosts' connections
 
 	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
@@ -49,13 +52,14 @@ type simHost struct {
 
 	routers simRouters // the fake BGP side of this host
 
-	state []byte // the last published message
-	// The remaining slices are indexed by the other host's index.
-	lastHeard   []time.Duration // 0 means never
+	state []byte // the last message that the process has published, which its heartbeats carry
+
+	// The remaining slices describe the other hosts, as this host sees them. They are indexed by the other host's index.
+	lastHeard   []time.Duration // when the other host's last heartbeat arrived; 0 means never
 	alive       []bool          // this host considers the other host alive
 	quiet       []bool          // the other host's heartbeats are overdue
-	crashedBoot []uint64        // the boot that is known to have crashed
-	// acceptedBoot is the boot whose heartbeats were last accepted.
+	crashedBoot []uint64        // the boot number of the other host's process that is known to have crashed
+	// acceptedBoot is the boot number of the other host's process whose heartbeats were last accepted.
 	acceptedBoot []uint64
 
 	// heartbeatsTo is false if heartbeats to the other host are blocked. l2To is false if all traffic is blocked, including ARP.
@@ -68,9 +72,9 @@ func (h *simHost) running() bool {
 }
 
 func (h *simHost) vipState(v VIP) *vipState {
-	for _, u := range h.machine.vipStates {
-		if u.Name == v.Name {
-			return u
+	for _, state := range h.machine.vipStates {
+		if state.Name == v.Name {
+			return state
 		}
 	}
 	panic("no VIP " + v.Name)
@@ -89,7 +93,8 @@ func (h *simHost) start() {
 	}
 	h.boot++
 	h.queuedEvents = nil
-	// The simHost itself provides the fakes for the kernel, for ARP (Wire), and for messages to the other hosts (Publisher).
+	// The simHost itself provides the fakes for the kernel, for ARP (Wire), and for messages to the other hosts (Publisher). Resumed tells the
+	// process that an earlier process has run on this host.
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
@@ -134,7 +139,7 @@ func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 
 // step runs the state machine once, and schedules the next step with up to 2 ms of timer jitter.
 func (h *simHost) step() {
-	next := h.machine.step(h.clock())
+	next := h.machine.step(h.clock()) // the time at which the machine wants its next step
 	if h.dying {
 		h.sim.addTrace("%s dies after announcing", h.name)
 		h.kill()
@@ -146,17 +151,19 @@ func (h *simHost) step() {
 		h.kill()
 		return
 	}
+	// Like the real process, sleep for at most maxSleep. The host's clock drifts, so convert the wait into simulated time.
 	waitOnOwnClock := min(next.Sub(h.clock()), maxSleep)
 	jitter := h.sim.randomDuration(0, 2*time.Millisecond)
 	wait := time.Duration(float64(waitOnOwnClock)/h.clockRate) + jitter
 	boot := h.boot
-	var serial uint64
-	serial = h.sim.after(max(wait, time.Microsecond), func() {
-		if h.timerID == serial && h.boot == boot && h.running() {
+	// after returns the ID of the new timer. The timer does nothing if a later step has replaced it, or if its process has ended.
+	var newTimerID uint64
+	newTimerID = h.sim.after(max(wait, time.Microsecond), func() {
+		if h.timerID == newTimerID && h.boot == boot && h.running() {
 			h.step()
 		}
 	})
-	h.timerID = serial
+	h.timerID = newTimerID
 }
 
 // checkProxy reports the proxy's health to the state machine every 50 ms.
@@ -190,6 +197,7 @@ func (h *simHost) kill() {
 	h.machine = nil
 	h.paused = false
 	h.state = nil
+	// Notify each host that can exchange heartbeats with this one. A frozen host cannot refuse a connection, so nobody notices its crash.
 	for _, other := range h.sim.hosts {
 		if other == h || h.isFrozen {
 			continue
@@ -205,7 +213,7 @@ func (h *simHost) kill() {
 			}
 			other.deliver(other.boot, func(m *machine) {
 				if other.crashedBoot[h.index] == boot || !other.alive[h.index] {
-					return
+					return // the other host already knows
 				}
 				other.crashedBoot[h.index] = boot
 				other.alive[h.index] = false
@@ -232,8 +240,8 @@ func (h *simHost) pause() { h.paused = h.machine != nil }
 // freeze suspends the whole host, unless it is powered off.
 func (h *simHost) freeze() { h.isFrozen = !h.off }
 
-// resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, the timeouts of all other hosts
-// restart, so that queued heartbeats are handled before any host is declared dead.
+// resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, this host restarts its timeouts for all
+// other hosts, so that it handles the queued heartbeats before it declares any host dead.
 func (h *simHost) resume(since time.Duration) {
 	if !h.paused && !h.isFrozen {
 		return

@@ -53,8 +53,8 @@ func (s *simulation) checkVIP(v VIP) {
 	s.longestOutage[v.Name] = max(s.longestOutage[v.Name], s.now-s.outageStart[v.Name])
 }
 
-// eitherKnows reports whether one of the two hosts has received the other's state. Otherwise the limit does not apply, because a
-// healthy owner never gives way to an unknown machine. Only the ARP probe before a takeover then prevents a second owner.
+// eitherKnows reports whether one of the two hosts has received the other's state. If neither has, maxSplitOnSameLink does not apply,
+// because a healthy owner never gives way to an unknown machine. Only the ARP probe before a takeover then prevents a second owner.
 func (h *simHost) eitherKnows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
 		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].lastMessage != nil
@@ -68,7 +68,8 @@ type ownerPair struct {
 	a, b int
 }
 
-// limitSplitBrain fails the test if a pair's split brain lasts longer than limit. The map startTimes records when each one began.
+// limitSplitBrain fails the test if a pair's split brain lasts longer than limit. isSplit says whether the pair has one at the moment, and
+// the map startTimes records when each split brain began. kind describes the split brain in messages.
 func (s *simulation) limitSplitBrain(
 	startTimes map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration,
 ) {
@@ -115,7 +116,7 @@ func (h *simHost) isOwner(v VIP) bool {
 	return h.vipState(v).state == Active && h.hasAddress(v.Addresses[0].IP)
 }
 
-// serves reports that a client that sends to this host is served.
+// serves reports whether a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
 	if !v.Independent && !h.proxyServes() { // An independent VIP needs no proxy.
 		return false
@@ -127,14 +128,15 @@ func (h *simHost) serves(v VIP) bool {
 	return isOnline && h.hasAddress(v.Addresses[0].IP)
 }
 
-// observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
+// observe records a state change of a VIP. It fails the test if the host drops a VIP because of its failed proxy, although no other host
+// could serve the VIP instead.
 func (h *simHost) observe(t Transition) {
 	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
 	// t.Member names the other host in the transition, if there is one.
 	droppedWithoutSuccessor := t.From == Active && t.Reason == ProxyNotReady && t.Member == ""
 	if droppedWithoutSuccessor {
 		hasSingleOwner := h.vipState(VIP{Name: t.VIP}).Mode != ByAll // With ByAll, every healthy host announces the VIP.
-		mayServe := h.machine.proxyHealth.Cause != MustNotServe
+		mayServe := h.machine.proxyHealth.Cause != MustNotServe      // a host that is forbidden to serve must always give the VIP up
 		if hasSingleOwner && mayServe && !h.givingUpHelps(t.VIP) {
 			h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 		}

@@ -11,16 +11,15 @@ import (
 
 // This file gives the simulated hosts of world_test.go a fake kernel, whose addresses expire, and a fake ARP layer (the interface Wire).
 //
-// Each simHost runs the real state machine (a machine) that decides who owns a virtual IP. h.kernel holds the host's configured
-// addresses, and h.off is true while it is powered off. h.sim.after schedules a function in simulated time, and h.sim.chance(h.sim.loss)
-// decides at random whether a packet is lost. h.deliver passes an event to the host's process, which is identified by h.boot.
+// Each simHost runs the real state machine (a machine) that decides who owns a virtual IP. h.kernel holds the host's configured addresses,
+// and h.off is true while the host is powered off. h.sim.after schedules a function in simulated time.
 
 // probeEvery is the time between the two packets of an ARP probe.
 const probeEvery = 20 * time.Millisecond
 
 type simAddress struct {
 	address Address
-	expires time.Duration
+	expires time.Duration // compared with kernelNow
 }
 
 func (h *simHost) hasAddress(ip netip.Addr) bool {
@@ -84,7 +83,7 @@ func (h *simHost) Announce(a Address) error {
 		h.diesAfterAnnouncing = false
 	}
 	for _, other := range h.sim.hosts {
-		if other == h || !h.reaches(other) || h.sim.chance(h.sim.loss) {
+		if other == h || !h.reaches(other) || h.sim.chance(h.sim.loss) { // chance decides at random whether the packet is lost
 			continue
 		}
 		delay := h.sim.randomDuration(20*time.Microsecond, time.Millisecond)
@@ -96,11 +95,12 @@ func (h *simHost) Announce(a Address) error {
 // receiveAnnouncement reports another host's gratuitous ARP to the state machine, if this host is watching that address.
 func (h *simHost) receiveAnnouncement(c Conflict) {
 	if slices.ContainsFunc(h.watchedAddresses, func(a Address) bool { return a.IP == c.IP }) {
+		// deliver passes the event to the host's current process, which h.boot identifies.
 		h.deliver(h.boot, func(m *machine) { m.handleConflict(h.clock(), c) })
 	}
 }
 
-// Watch implements Wire.
+// Watch implements Wire. It sets the addresses for which another machine's announcement is reported as a conflict.
 func (h *simHost) Watch(addresses []Address) { h.watchedAddresses = addresses }
 
 // Probe implements Wire. It is never called, because the simulation replaces the blocking probe with simulateProbe.
@@ -112,6 +112,7 @@ func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, e
 func (h *simHost) simulateProbe(p probe) {
 	boot := h.boot // identifies the current process, so that a later one does not get the result
 	done := false
+	// finish delivers the result of the probe. Only its first call counts. The token tells the machine which probe has ended.
 	finish := func(responses []probeResponse) {
 		if !done {
 			done = true

@@ -31,15 +31,16 @@ type simulation struct {
 	maxDelay         time.Duration           // the longest delay of a heartbeat
 	foreign          map[netip.Addr]bool     // the addresses that a machine outside the group uses
 	arpCache         map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
-	trace            []string
-	transitions      int // counts the state changes of all VIPs on all hosts
-	lastChange       time.Duration
+	trace            []string                // the log of events, which is printed if the test fails
+	transitions      int                     // counts the state changes of all VIPs on all hosts
+	lastChange       time.Duration           // the time of the last of those changes
 
+	// These fields track split brains, in which two hosts own the same VIP, and outages, in which no host serves a VIP.
 	splitWithHeartbeats map[ownerPair]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
 	splitOnSameLink     map[ownerPair]time.Duration // the same for two hosts that can reach each other by ARP
 	longestSplit        map[string]time.Duration    // the longest split brain of each of these two kinds
 	longestOutage       map[string]time.Duration    // by VIP name: the longest time in which no host served it
-	outageStart         map[string]time.Duration
+	outageStart         map[string]time.Duration    // by VIP name: when the current outage began
 }
 
 type event struct {
@@ -144,7 +145,7 @@ func (s *simulation) runUntil(description string, timeout time.Duration, conditi
 		if len(s.queue) == 0 || s.queue[0].at > begin+timeout {
 			s.fail("%s: not within %s", description, timeout)
 		}
-		s.run(s.queue[0].at - s.now)
+		s.run(s.queue[0].at - s.now) // advances to the next event
 	}
 	return s.now - begin
 }

@@ -54,6 +54,7 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 		}
 	}
 	for _, k := range configmap.Keys() {
+		// A key is supported if it controls at least one setting of headgate.yaml.
 		if len(k.Settings) > 0 && !strings.Contains(tests[k.Test], k.Name) {
 			t.Errorf("%s does not set %s", k.Test, k.Name)
 		}

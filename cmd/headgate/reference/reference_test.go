@@ -54,8 +54,8 @@ func TestPagesListEveryKeyAnnotationMetricAndCommand(t *testing.T) {
 	}
 }
 
-// The commands a and b share one description of --config and only refer to it. The command run has a different help text for the flag,
-// so it keeps its own description.
+// The commands a and b have the same help text for --config. So the page describes that flag once, and the sections of a and b only refer
+// to it as `--config`. The command run has a different help text for the flag, so it keeps its own description.
 func TestCommonFlagsAreDescribedOnce(t *testing.T) {
 	root := newCommandTree()
 	for _, name := range strings.Fields("a b") {
@@ -86,7 +86,7 @@ func TestDefaults(t *testing.T) {
 // Some annotations document their default as "the setting NAME (VALUE)". VALUE must be the real default of that configuration key.
 func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
-	equivalentSpelling := map[string]string{"on": "true", "0": "0s"}
+	equivalentSpelling := map[string]string{"on": "true", "0": "0s"} // from an annotation's spelling to the configuration's
 	checked := 0
 	for _, a := range slices.Concat(all.Annotations(), annotations.ServiceAnnotations()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
@@ -112,7 +112,7 @@ func TestTableRowsHaveAsManyCellsAsTheHeader(t *testing.T) {
 			}
 			n := strings.Count(strings.ReplaceAll(line, `\|`, ""), "|") // an escaped bar does not separate cells
 			if columns == 0 {
-				columns = n
+				columns = n // the first row of a table is its header
 			}
 			if n != columns {
 				t.Errorf("%s:%d: %d bars, want %d: %s", name, i+1, n, columns, line)

@@ -13,8 +13,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// openStore loads one gateway host's copy of the ACME records. A record holds a certificate with its key (Issued), and the progress of
-// its orders (State). The hosts replicate records by merging each other's copies.
+// openStore loads one edge host's copy of the ACME records. A record belongs to one hostname. It holds a certificate with its key (Issued),
+// and the progress of the orders for that hostname (State). The edge hosts replicate records by merging each other's copies.
 func openStore(t *testing.T, dir, host string) *Store {
 	t.Helper()
 	onChange := func() {}
@@ -56,7 +56,8 @@ func TestCopiesConverge(t *testing.T) {
 			if copies[i] != nil {
 				next = *copies[i]
 			}
-			// The writer's name is random, so the test also covers two hosts that were given the same name.
+			// State.Writer names the host that has made the edit. It is j rather than i, and so random, because the test must also cover two hosts
+			// that were given the same name.
 			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step}
 			if random.IntN(3) == 0 {
 				lastIssued++
@@ -65,6 +66,7 @@ func TestCopiesConverge(t *testing.T) {
 			_ = next.finalize() // computes the record's digest
 			copies[i] = &next
 		}
+		// Each host merges all three copies, in an order of its own.
 		var merged [3]*Record
 		for i := range merged {
 			for _, j := range random.Perm(3) {
@@ -83,7 +85,7 @@ func TestStore(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, dir, "a")
 	written := editRecord(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
-	// Printing a record must not reveal the key, either as text or as bytes (115 is the letter s).
+	// Printing a record must not reveal the key, either as text or as a list of bytes (115 is the "s" of "secret").
 	shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued)
 	if strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
 		t.Errorf("the key is shown: %s", shown)
@@ -94,7 +96,7 @@ func TestStore(t *testing.T) {
 	}); err == nil {
 		t.Error("a certificate that cannot be served was accepted")
 	}
-	// After a restart, a damaged file is set aside, and the other record is loaded.
+	// After a restart, the damaged file of b.test is renamed out of the way, and the record of a.test is loaded.
 	if err := os.WriteFile(s.path("b.test"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -106,13 +108,13 @@ func TestStore(t *testing.T) {
 		t.Errorf("after a restart, want only the record of a.test, got %+v", s.All())
 	}
 
-	// Replace the folder with a file, so that even root cannot write.
+	// Replace the folder with a file, so that even root cannot write. An edit must then stay in memory until it can be written.
 	if err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	editRecord(t, s, func(r *Record) { r.State.Failures = 1 })
 	if err := s.RetryFailedWrites(); err == nil {
-		t.Error("Save does not report that the record cannot be written")
+		t.Error("RetryFailedWrites does not report that the record cannot be written")
 	}
 	if s.Get("a.test").State.Failures != 1 {
 		t.Error("the edit that cannot be written is not kept in memory")
@@ -150,15 +152,15 @@ func TestUnwritableDiskIsReportedWithAStableError(t *testing.T) {
 	}
 }
 
-// During a network partition, host a gets a certificate while the orders of host b keep failing. After the merge, the certificate must
-// cancel those failures, although b has the higher version.
+// During a network partition, host a gets a certificate while the orders of host b keep failing. Each edit raises the version of a record's
+// State, so b ends up with the higher version. The certificate must still cancel b's failures when the copies are merged.
 func TestFailuresEndWithACertificate(t *testing.T) {
 	a, b := openStore(t, t.TempDir(), "a"), openStore(t, t.TempDir(), "b")
 	editRecord(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })
 	for range 3 {
 		editRecord(t, b, func(r *Record) {
 			r.State.Failure = "refused"
-			r.State.LockHolder = "b"
+			r.State.LockHolder = "b" // the host whose order is in progress
 		})
 	}
 	mergedOnA := a.Merge(b.Get("a.test"))

@@ -18,8 +18,8 @@ var update = flag.Bool("update", false, "rewrite order.lua")
 
 const luaFolder = "../../../lua/headgate/filter/"
 
-// TestLuaHasTheSameList checks that order.lua matches Kinds, and that each Lua module exists. With -update, it regenerates the file.
-// Kinds describes all request filters, such as CORS or authentication. The proxy learns of them from order.lua.
+// TestLuaHasTheSameList checks that order.lua matches Kinds, and that each Lua module exists. With -update, it regenerates the file. Kinds
+// describes all request filters, such as CORS or authentication. The proxy learns about them from order.lua.
 func TestLuaHasTheSameList(t *testing.T) {
 	want := `-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
 --- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
@@ -98,8 +98,8 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 	}
 }
 
-// A request must pass the access checks of all of its policies. If a check did not implement Merger,
-// a route's policy would replace the same check of its Gateway's policy.
+// A request must pass the access checks of all of its policies. So the filter of a check must implement Merger, which combines the blocks
+// of several policies. Without it, a route's policy would replace the same check of its Gateway's policy.
 func TestChecksOfPoliciesAddUp(t *testing.T) {
 	for _, kind := range Kinds() {
 		isPolicyCheck := kind.Policy.Name != "" && kind.Access != filter.NeverRestricts

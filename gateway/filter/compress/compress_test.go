@@ -11,8 +11,8 @@ import (
 )
 
 // profileAfterFit parses text ("true" or "false") as the field "compress" of an EdgePolicy, and calls Fit, which applies the resulting
-// filter to a route. It returns the route's profile: its settings in nginx.conf, among which Tuning holds the gzip directives.
-// fromSnippet holds the settings that a snippet annotation has made before.
+// filter to a route. It returns the route's profile, whose field Tuning holds the gzip directives for nginx.conf. fromSnippet is the Tuning
+// that the route already has from a snippet annotation.
 func profileAfterFit(t *testing.T, text string, fromSnippet model.Tuning) model.Profile {
 	t.Helper()
 	env := &filter.Env{Path: &claim.Path{}, Route: &model.Route{Profile: model.Profile{Tuning: fromSnippet}}}
@@ -44,6 +44,7 @@ func TestFitSetsGzipUnlessASnippetHas(t *testing.T) {
 		t.Errorf("false gives %+v, want gzip and Brotli off", off)
 	}
 
+	// If a snippet has turned gzip off, the policy must not turn it on.
 	snippet := model.Tuning{Gzip: model.ToggleOff}
 	withSnippet := profileAfterFit(t, "true", snippet)
 	if withSnippet.Tuning != snippet {

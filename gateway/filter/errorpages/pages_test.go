@@ -20,9 +20,9 @@ func worldWithPages(pages map[string]string) *blocktest.World {
 // and keys that name no usable status are ignored. "5xx" stands for all standard server errors, which do not include 509.
 func TestPushedPages(t *testing.T) {
 	w := worldWithPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
-	// Pushed returns the filter's JSON for this block of the policy shop/p, and filtertest.ExpectPushedJSON compares two JSON texts.
+	// Pushed resolves the YAML as a block of the policy shop/p, and returns the filter's JSON.
 	pushed := w.Pushed(t, PagesKind(), `{configMap: pages}`)
-	// w.Shared has a single entry. Its name contains a hash, so the loop also serves to find that name.
+	// w.Shared holds the shared values by name, and has a single entry. That name contains a hash, so the loop also serves to find it.
 	var name string
 	for name = range w.Shared {
 		filtertest.ExpectPushedJSON(t, filter.Encode(w.Shared[name]),
@@ -37,17 +37,18 @@ func TestPushedPages(t *testing.T) {
 }
 
 func TestUnusableConfigMapIsRejected(t *testing.T) {
+	// Refuses checks that the block is invalid, with a problem that contains the last argument.
 	blocktest.Refuses(t, PagesKind(), `{configMap: other/pages}`, "write it without a namespace")
-	w := worldWithPages(map[string]string{"404": "gone"})
+	w := worldWithPages(map[string]string{"404": "gone"}) // without an extension such as .html, the key is not a page
 	_, err := w.Resolve(t, PagesKind(), `{configMap: pages}`)
 	if err == nil || !strings.Contains(blocktest.FormatProblems(w.Problems), "it has no page") {
 		t.Errorf("%v, with the problems\n%s", err, blocktest.FormatProblems(w.Problems))
 	}
 }
 
-// Each case maps the route's settings from annotations to its settings after a policy has added a page for 503.
-// ErrorPages lists the statuses that get a page. InterceptErrors applies them to the backend's errors too, not only to the gateway's.
-// The policy turns InterceptErrors on, unless the annotations have configured pages without it. Fit applies the filter to the route.
+// Each case maps a route's settings from annotations to its settings after a policy has added a page for 503. ErrorPages lists the statuses
+// that get a page. With InterceptErrors, the backend's errors get pages too, and not only the gateway's own errors. The policy turns
+// InterceptErrors on, unless the annotations have configured pages without it.
 func TestPagesAreMergedWithAnnotations(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}: {ErrorPages: "503", InterceptErrors: true},
@@ -55,6 +56,7 @@ func TestPagesAreMergedWithAnnotations(t *testing.T) {
 		{ErrorPages: "404"}:                        {ErrorPages: "404,503"},
 	} {
 		env := &filter.Env{Path: &claim.Path{}, Route: &model.Route{Profile: before}}
+		// Fit applies the filter to env.Route.
 		if _, err := (Pages{Statuses: "503"}).Fit(env); err != nil || env.Route.Profile != want {
 			t.Errorf("%+v becomes %+v, %v", before, env.Route.Profile, err)
 		}

@@ -56,7 +56,8 @@ local function corrupt(input)
     return input
 end
 
--- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. `last` marks the end of an update.
+-- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. An update may consist of several batches, and
+-- `last` marks its final one.
 local function encode_batch(payload, last, revision)
     local flags = fixture.u32(last and 1 or 0)
     local revision_64 = fixture.u32(0) .. fixture.u32(revision) -- the high half first
@@ -127,6 +128,7 @@ describe("hostile input", function()
                 assert.is_true(error_kind == "record" or error_kind == "memory" or error_kind == "schema")
                 applier:undo()
             end
+            -- A key is "body/HASH" for a body. Any other key is a pointer, whose prefix is its kind and whose value is a hash.
             for key, value in pairs(dict.values) do
                 local prefix = key:match("^(%l+)/")
                 if prefix ~= "body" then
@@ -135,13 +137,13 @@ describe("hostile input", function()
                 end
             end
             for key in pairs(meta.values) do
-                assert.is_true(key == "revision" or key == "deletes")
+                assert.is_true(key == "revision" or key == "deletes") -- "deletes" counts the deleted pointers
             end
         end
     end)
 
     it("loads a truncated state log up to its last complete update", function()
-        -- An update begins with the version of its format. The result of load() says whether the state is "empty" or from the "log".
+        -- An update begins with a record that holds the version of its format.
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1" -- the header of a state log
@@ -168,7 +170,7 @@ describe("hostile input", function()
                 open = function() return fake_file(text:sub(1, cut)) end,
             })
             assert.equal(want, got.revision)
-            assert.equal(want > 0 and "log" or "empty", got.from)
+            assert.equal(want > 0 and "log" or "empty", got.from) -- where the loaded state comes from
         end
     end)
 

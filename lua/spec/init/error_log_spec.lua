@@ -7,7 +7,7 @@ describe("the error log queue", function()
     before_each(function()
         path, written = os.tmpname(), {}
         queue = error_log.new({
-            path = path, yield = function() end,
+            path = path, yield = function() end, -- in nginx, yield lets other requests run
             write = function(text) written[#written + 1] = text end,
         })
     end)
@@ -20,6 +20,7 @@ describe("the error log queue", function()
         file:close()
     end
 
+    -- Drain the queue, and return the text that this has written to the real log.
     local function drain_queue()
         queue:drain()
         local all = table.concat(written)

@@ -30,14 +30,20 @@ end
 
 describe("a login", function()
     local now, logged, cookie_jar -- the clock, the text of the error log, and the browser's cookies by name
-    -- `method` is the login under test, and `conf` its settings. identify() returns the claims of a valid session, sign_in() redirects
-    -- to the provider, refuse() returns the status for a request that cannot be redirected, and serve() handles /.headgate/ paths.
+    -- `method` is the login under test, `conf` its settings, and `route` the protected route. The method has these functions:
+    --   identify()  returns the claims of a valid session
+    --   sign_in()   redirects to the provider
+    --   refuse()    returns the status for a request that cannot be redirected
+    --   serve()     handles the paths below /.headgate/
     local conf, method, route
-    -- The fake provider: a { status, body } for each endpoint (nil times out), the requests that it received,
-    -- and the claims of each token that has a valid signature. For example, responses.token[2] is the body of the token endpoint.
+    -- These three variables make up the fake provider:
+    --   responses     a { status, body } for each endpoint, or a function that returns one. An endpoint without an entry times out.
+    --                 For example, responses.token[2] is the body of the token endpoint.
+    --   calls         the requests that the provider has received
+    --   valid_tokens  the claims of each token that has a valid signature
     local responses, calls, valid_tokens
-    local real_ngx, real_provider, real_method
-    local counted_metrics
+    local real_ngx, real_provider, real_method -- what before_each replaces, and after_each restores
+    local counted_metrics -- one "NAME RESULT" for each increment of a counter
 
     local function call_provider(endpoint, _, request)
         calls[#calls + 1] = { endpoint = endpoint, request = request }
@@ -109,6 +115,7 @@ describe("a login", function()
             host = "shop.test", request_method = "GET", request_uri = path, http_cookie = header,
             binary_remote_addr = "\127\0\0\1",
         }, { __index = variables })
+        -- sent_cookies is the Cookie header as the client sent it, and stamp is the version of the proxy's configuration.
         local r = { path = path, sent_cookies = header, stamp = 1, response = { set = noop } }
         function r.get(name) return all[name] end
         function r.scheme() return "https" end
@@ -142,7 +149,7 @@ describe("a login", function()
         local claims = method.identify(conf, r)
         if type(claims) == "table" then
             r.status, r.claims = 200, claims
-        elseif not claims then
+        elseif not claims then -- there is no valid session
             local responded = method.sign_in(conf, r)
             if not responded then
                 r.status = method.refuse(conf, r)
@@ -163,6 +170,7 @@ describe("a login", function()
         return r
     end
 
+    --- Apply the settings to `conf`, and log in: load the page, follow the redirect to the provider, and return to the page.
     local function log_in(settings)
         for name, value in pairs(settings or {}) do
             conf[name] = value
@@ -170,6 +178,7 @@ describe("a login", function()
         assert.equal(ORIGIN .. "/page", callback(request(PAGE)).location)
     end
 
+    --- Request the logout path, and return the URL to which it redirects.
     local function log_out()
         local r = new_request("/.headgate/logout", PAGE)
         method.serve({ conf }, r)
@@ -187,6 +196,7 @@ describe("a login", function()
             token = { 200, { access_token = "access", id_token = "id", refresh_token = "r" } },
             userinfo = { 200, { sub = "ann", groups = { "staff" } } },
         }
+        -- In place of URLs, the endpoints that the proxy calls have the names of their entries in `responses`.
         local provider = {
             authorizationURL = "https://id.test/auth", endSessionURL = "https://id.test/end",
             token = "token", jwks = "jwks", userinfo = "userinfo", revocation = "revocation",
@@ -208,6 +218,7 @@ describe("a login", function()
                 return { get = function() return provider end, call = call_provider, verify = verify }
             end,
         }
+        -- The argument is a fake of the services that the proxy offers to filters.
         method = require(METHOD_MODULE).new({
             now = clock, sign = identity, store = new_dict, max_header_bytes = 8192, defer = identity,
             counter = function(name, _, result)
@@ -235,6 +246,8 @@ describe("a login", function()
         before_each(function() responses.token[2].refresh_token = nil end)
 
         it("is rechecked at a page load, also while scripts keep the session in use", function()
+            -- `parameters` go into the redirect for a login, and `recheckParameters` into the redirect for a recheck. loginHint names the
+            -- claim that a recheck sends as login_hint.
             log_in({ parameters = "prompt=consent", recheckParameters = "a=b", loginHint = "sub" })
             now = now + 290
             assert.equal(200, request(PAGE).status)
@@ -245,6 +258,7 @@ describe("a login", function()
             assert.same({ "none", "ann", "b", "openid email" },
                 { query.prompt, query.login_hint, query.a, query.scope })
 
+            -- The recheck also updates the user's claims.
             responses.userinfo[2].groups = { "other" }
             assert.equal(ORIGIN .. "/page", callback(redirected).location)
             assert.same({ "other" }, request(PAGE).claims.groups)
@@ -253,9 +267,9 @@ describe("a login", function()
         it("counts a login, but no recheck", function()
             log_in()
             now = now + 300
-            callback(request(PAGE))
+            callback(request(PAGE)) -- a recheck
             cookie_jar = {}
-            callback(request(PAGE), { error = "access_denied" })
+            callback(request(PAGE), { error = "access_denied" }) -- a new login, which fails
             assert.same({ "logins_total succeeded", "logins_total failed" }, counted_metrics)
         end)
 
@@ -310,7 +324,7 @@ describe("a login", function()
         it("rejects scripts 60 seconds after an unfinished recheck, until a recheck completes", function()
             log_in()
             now = now + 300
-            assert.equal(303, request(PAGE).status)
+            assert.equal(303, request(PAGE).status) -- the recheck begins, but the browser does not follow the redirect
             now = now + 50
             assert.same({ 303, 200 }, { request(PAGE).status, request(SCRIPT).status })
             now = now + 10
@@ -332,7 +346,7 @@ describe("a login", function()
 
         it("admits all requests while the provider is down, even after the deadline", function()
             log_in({ recheckDeadline = 600 })
-            responses.jwks = nil
+            responses.jwks = nil -- the provider's key endpoint times out
             now = now + 700
             assert.same({ 200, 200 }, { request(SCRIPT).status, request(PAGE).status })
         end)
@@ -340,6 +354,7 @@ describe("a login", function()
         it("goes on if the provider fails in the middle of a recheck", function()
             log_in()
             responses.token = { 503, "" }
+            -- The provider fails in two ways: its token endpoint rejects the code with 503, or the callback itself reports an error.
             for _, args in ipairs({ { code = "code" }, { error = "temporarily_unavailable" } }) do
                 now = now + 300
                 assert.equal(ORIGIN .. "/page", callback(request(PAGE), args).location)
@@ -352,6 +367,7 @@ describe("a login", function()
         it("does not let a user escape the deadline by making up an outage", function()
             log_in({ recheckDeadline = 600 })
             now = now + 600
+            -- The user can forge this error in the callback's URL. The provider itself is healthy.
             callback(request(PAGE), { error = "temporarily_unavailable" })
             assert.same({ 401, 303 }, { request(SCRIPT).status, request(PAGE).status })
         end)
@@ -379,12 +395,14 @@ describe("a login", function()
         assert.equal(502, response.status)
         assert.matches("<title>", response.body, 1, true)
 
+        -- In a second login, the provider accepts the first fallback.
         local retried = callback(request(PAGE), { error = "invalid_scope" })
         local accepted = callback(retried)
         assert.equal(ORIGIN .. "/page", accepted.location)
     end)
 
     it("finds out that the client must send its secret in the body, and remembers it", function()
+        -- The provider rejects the secret in the Authorization header, which the client tries first.
         local tokens = responses.token
         responses.token = function(sent)
             if query_of(sent.body).client_secret == "secret" and not sent.headers.authorization then
@@ -410,7 +428,7 @@ describe("a login", function()
         it("survives a web server that answers with " .. name, function()
             log_in()
             local healthy = responses
-            responses = setmetatable(outage, { __index = healthy })
+            responses = setmetatable(outage, { __index = healthy }) -- endpoints that the outage does not list stay healthy
             now = now + 300
             assert.equal(200, request(SCRIPT).status)
             responses, calls = healthy, {}
@@ -432,7 +450,8 @@ describe("a login", function()
     it("keeps its claims when userinfo refuses, but not for more than five minutes", function()
         log_in()
         responses.userinfo = { 403, "" }
-        -- The five minutes count from the first refusal, which the first of these requests gets.
+        -- The five minutes count from the first refusal, which happens at the first request of this loop. The second request comes 290
+        -- seconds after it, and the request below the loop 300 seconds after it.
         for _ = 1, 2 do
             now = now + 290
             assert.same({ "staff" }, request(SCRIPT).claims.groups)
@@ -475,6 +494,7 @@ describe("a login", function()
         local claims = request(SCRIPT).claims
         assert.same(roles, claims.realm_access)
         assert.is_nil(claims.scope)
+        -- A token of another user (sub) or for another client (azp) must not supply claims.
         for _, other in ipairs({ { sub = "bob" }, { azp = "other" } }) do
             other.realm_access = roles
             valid_tokens.access = other
@@ -496,6 +516,8 @@ describe("a login", function()
     end)
 
     it("ends at the provider's own logout endpoint", function()
+        -- returnParameter names the query parameter for the URL to return to. The parameter is sent only if the provider needs it
+        -- (needsReturn), or if the policy sets a URL (afterLogout).
         log_in({ logout = { url = "https://id.test/out", returnParameter = "to" } })
         assert.equal("https://id.test/out?client_id=edge", log_out())
         conf.logout.needsReturn = true

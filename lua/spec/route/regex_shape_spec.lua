@@ -4,8 +4,8 @@ local shape_of = require("headgate.route.regex_shape").of
 -- inserted, at which the proxy checks the elapsed time. The expected values below write a callout as "#".
 describe("regex_shape", function()
     it("puts a callout wherever matching can branch", function()
-        -- A callout goes at the start of the pattern and of each group, before each single item with a quantifier, and before the item
-        -- that follows a group. In "(##.*)", the first callout is for the group, and the second for ".*".
+        -- A callout goes in four places: at the start of the pattern, at the start of each group, before each single item with a
+        -- quantifier, and before the item that follows a group. In "(##.*)", the first callout is for the group, and the second for ".*".
         for pattern, want in pairs({
             ["/api/(.*)"] = "#/api/(##.*)",
             ["(?-i)a+?b|c"] = "#(?-i)#a+?b|c",
@@ -15,7 +15,7 @@ describe("regex_shape", function()
             -- An escaped "(" and a "(" in a character class open no group, and "{a}" is no quantifier.
             ["\\(*[^](]{a}"] = "##\\(*[^](]{a}",
             ["a[[:^space:](]+b"] = "#a#[[:^space:](]+b",
-            ["(a)b\\1"] = "#(#a)#b#\\1", -- a back reference may scan the whole text
+            ["(a)b\\1"] = "#(#a)#b#\\1", -- a back reference gets a callout too, because it may scan the whole text
             [("a"):rep(66)] = "#" .. ("a"):rep(64) .. "#aa", -- at most 64 plain items lie between two callouts
         }) do
             local with_marks = shape_of(pattern).with_callouts:gsub("%(%?C%)", "#")

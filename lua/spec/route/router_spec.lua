@@ -1,7 +1,8 @@
 local router = require "headgate.route.router"
 
---- A fake of the worker's host cache. get() counts as a lookup, and get_if_cached() returns only hosts that were already looked up
--- at the same configuration revision. The value false stands for a host that cannot be decoded, and the name "" for the catch-all.
+--- A fake of the worker's host cache. `hosts` maps hostnames to hosts. In it, the value false stands for a host that cannot be decoded, and
+-- the name "" stands for the catch-all host. get() counts as a lookup. get_if_cached() returns only hosts that were already looked up at
+-- the same configuration revision.
 local function fake_host_cache(hosts)
     local cache = { lookups = 0, entries = {} }
     function cache:get(name, revision)
@@ -33,14 +34,13 @@ local function count_cached_names(test_router)
     return n
 end
 
--- Build a host with the routes 1 to paths.n.
---   exact, prefix  map paths to route numbers; the prefix "" is "/"
---   regex          lists { pattern, route number, length of the pattern's literal prefix }
---   elder          a second set of exact and prefix paths, which the tests call "older paths". They win over the regexes, unless
---                  a regex's literal prefix matches the request and is longer than the older prefix.
--- The literal prefix of a regex is the plain text at its start, such as "/api/v" in "/api/v[0-9]".
+-- Build a host with routes that are numbered from 1 to paths.n. The other fields of `paths` say which path leads to which route:
+--   exact, prefix  map paths to route numbers; the prefix "" stands for "/"
+--   regex          lists { pattern, route number, length of the pattern's literal prefix }. The literal prefix is the plain text
+--                  at the start of a pattern, such as "/api/v" in "/api/v[0-9]".
+--   elder          a second set of exact and prefix paths, which the tests call "older paths". An older exact path always wins
+--                  over the regexes. An older prefix wins too, unless the request also matches a regex with a longer literal prefix.
 -- For example, host({ n = 2, exact = { ["/a"] = 1 }, prefix = { [""] = 2 } }) sends /a to route 1, and all other paths to route 2.
--- The router also needs `lengths`, the distinct lengths of the prefixes, longest first.
 local function host(paths)
     local routes = {}
     local decoded = {
@@ -50,6 +50,7 @@ local function host(paths)
         routes[i] = { id = i, backends = { "u" .. i } }
     end
     decoded.routes = routes
+    -- The router also needs `lengths`: the distinct lengths of the prefixes, longest first.
     if paths.prefix then
         local seen = {}
         decoded.lengths = {}
@@ -72,7 +73,7 @@ describe("router", function()
         })
         assert.equal(exact, test_router:host("a.x", 1)) -- 1 is the configuration revision
         assert.equal(wild, test_router:host("b.x", 1))
-        assert.equal(any, test_router:host("a.b.x", 1))
+        assert.equal(any, test_router:host("a.b.x", 1)) -- a wildcard covers only one label
         assert.equal(any, test_router:host("x", 1))
         assert.equal(any, test_router:host("", 1))
         assert.equal(any, test_router:host("*.x", 1))
@@ -187,19 +188,20 @@ describe("router", function()
         })
         local cases = {
             ["/api/v1"] = 1, -- the older exact path wins
-            ["/api/v2"] = 5, ["/api/v1/"] = 5, -- the regex's "/api/v" is more specific than the older prefix "/api"
-            ["/api"] = 2, ["/api/x"] = 2, -- the regex's "/api" is not
-            ["/apis"] = 4, ["/API/x"] = 4, -- of the older paths, only "/" matches, and "/api" is more specific
-            ["/"] = 3, ["/x"] = 3, -- the regex's "/" is not
-            ["/new"] = 6, ["/new/x"] = 6, ["/newer"] = 3, -- "/new/" covers only the whole segment
+            ["/api/v2"] = 5, ["/api/v1/"] = 5, -- the literal prefix "/api/v" is more specific than the older prefix "/api"
+            ["/api"] = 2, ["/api/x"] = 2, -- the literal prefix "/api" only equals the older prefix "/api", so the older path wins
+            ["/apis"] = 4, ["/API/x"] = 4, -- the only older path that matches is "/", and the literal prefix "/api" is more specific
+            ["/"] = 3, ["/x"] = 3, -- the literal prefix "/" only equals the older prefix "/", so the older path wins
+            ["/new"] = 6, ["/new/x"] = 6, ["/newer"] = 3, -- the literal prefix "/new/" covers only the whole segment "new"
             ["/TXT2"] = 7, -- regexes ignore case
         }
         for path, id in pairs(cases) do
             assert.equal(id, test_router:match(test_host, path).id, path)
         end
+        -- If no regex can win over the older path, the router must not run any. A regex that fails to run would fail the request.
         ran = {}
         test_router:match(test_host, "/x")
-        assert.same({}, ran) -- no regex ran, so none could have failed the request
+        assert.same({}, ran)
     end)
 
     it("tries all regexes if no older path matches", function()
@@ -230,6 +232,7 @@ describe("router", function()
         add("/", 1) -- route 3006
         local test_router = router.new({
             hosts = fake_host_cache({}),
+            -- re_find stands in for ngx.re.find. It translates the regex into a Lua pattern, and ignores case.
             re_find = function(path, pattern)
                 table.insert(ran, pattern)
                 local lua_pattern = pattern:lower():gsub("\\", "%%") -- the escape "\." becomes "%."
@@ -246,7 +249,8 @@ describe("router", function()
             { path = "/SHOW", route = 3004, runs = 2 },
             { path = "/other2999/a", route = 3000, runs = 1 },
             { path = "/", route = 3006, runs = 2 },
-            { path = "/x" .. ("y"):rep(59), route = 3006, runs = 3 }, -- 3005 runs too: only the start of a long prefix is compared
+            -- The regex of route 3005 runs too, in vain: the router compares only the start of a long literal prefix.
+            { path = "/x" .. ("y"):rep(59), route = 3006, runs = 3 },
             { path = "/X" .. ("Y"):rep(61), route = 3005, runs = 2 },
             { path = "", route = nil, runs = 1 },
         }) do
@@ -259,10 +263,10 @@ describe("router", function()
 
     it("joins similar patterns with '|', and runs them one by one only if the joined one matches", function()
         local regexes = {}
-        local ran = 0
+        local run_count = 0
         local joined_error -- if set, every joined pattern fails with this error
         local literal_prefix_length = #"/"
-        local joinable = 1 -- this flag in the fourth field allows joining
+        local joinable = 1 -- as the fourth field of a regex, this flag allows the router to join the regex with others
         for i = 1, 3000 do
             regexes[i] = { "/[a-z]+/x" .. i .. "$", i, literal_prefix_length, joinable }
         end
@@ -270,7 +274,7 @@ describe("router", function()
         local test_router = router.new({
             hosts = fake_host_cache({}),
             re_find = function(path, pattern)
-                ran = ran + 1
+                run_count = run_count + 1
                 if joined_error and pattern:find("|", 1, true) then
                     return nil, nil, joined_error
                 end
@@ -286,9 +290,9 @@ describe("router", function()
         })
         local test_host = host({ n = #regexes, regex = regexes })
         local function match_and_count_runs(path)
-            ran = 0
+            run_count = 0
             local route = test_router:match(test_host, path)
-            return route and route.id, ran
+            return route and route.id, run_count
         end
         for path, want in pairs({
             ["/shop/x1"] = 1, ["/shop/x2999"] = 2999, ["/aa/once"] = 1000,
@@ -300,13 +304,14 @@ describe("router", function()
         local id, runs = match_and_count_runs("/shop")
         assert.is_nil(id)
         assert.is_true(runs < 60, runs)
-        -- If a joined pattern fails, the router falls back to the individual patterns.
+        -- If a joined pattern fails, the router falls back to the individual patterns. -47 is PCRE2's error for the match limit.
         joined_error = "pcre2_match() failed: -47"
         assert.equal(2999, (match_and_count_runs("/shop/x2999")))
         joined_error = "pcre2_compile() failed"
         assert.equal(2999, (match_and_count_runs("/shop/x2999")))
+        -- Joined patterns that did not compile are not tried again. So the next search runs only the individual patterns 1 to 2999.
         local _, later_runs = match_and_count_runs("/shop/x2999")
-        assert.equal(2999, later_runs) -- joined patterns that did not compile are not tried again
+        assert.equal(2999, later_runs)
     end)
 
     it("deduplicates equal routes, and drops the fields that requests do not need", function()
@@ -332,7 +337,7 @@ describe("router", function()
             local function re_find(text, pattern) return text:find(pattern) end
             return (router.new({ re_find = re_find, re_match = re_find }):match(test_host, path))
         end
-        assert.equal(6, #test_host) -- of the seven routes, the first two are equal
+        assert.equal(6, #test_host) -- a built host is an array of its distinct routes, and two of the seven routes are equal
         assert.equal(route_for("/"), route_for("/b"))
         -- The label identifies the route in metrics. Its lines are the host, namespace/name, the Service and the port.
         assert.same({ label = "h\nn/i\ns\n80", backend = "u" }, route_for("/"))
@@ -341,12 +346,13 @@ describe("router", function()
         assert.equal("h\nn/other\ns\n80", route_for("/e").label)
         assert.same({ status = 308 }, route_for("x").redirect)
         assert.same({ "u", "v" }, route_for("y").backends)
+        -- A route has either `backend`, for a single backend, or `backends`, for several. It never keeps both fields.
         assert.is_nil(route_for("/e").backends)
         assert.is_nil(route_for("y").backend)
     end)
 
     it("shares a path table only between hosts with identical paths", function()
-        -- Build a host with two routes. `second` lists the backends of route 2, which otherwise equals route 1.
+        -- Build a host with two routes. `fields.second` lists the backends of route 2. Without that field, the two routes are equal.
         local function build(fields)
             local backends = fields.backends or { "u" }
             return router.build_host({
@@ -360,19 +366,21 @@ describe("router", function()
         end
         local function paths() return { [""] = 1, ["/a"] = 2 } end
         local test_router = router.new({})
+        -- The hosts a and b have the same paths but different backends. They share the table `paths`, and keep their own routes.
         local a = build({ name = "a", prefix = paths(), second = { "x" } })
         local b = build({ name = "b", prefix = paths(), second = { "y" } })
         assert.equal(a.paths, b.paths)
         assert.equal("x", test_router:match(a, "/a/b").backend)
         assert.equal("y", test_router:match(b, "/a/b").backend)
         assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label) -- b keeps its own metrics label, with the host and object name "b"
+        -- Each of these hosts differs from host a in its paths, or in the routes that they lead to.
         local others = {
             { name = "c", prefix = paths() }, -- both paths lead to one route
             { name = "c", prefix = { [""] = 2, ["/a"] = 1 }, second = { "x" } },
             { name = "c", exact = paths(), second = { "x" } },
             { name = "c", prefix = { [""] = 1 }, exact = { ["/a"] = 2 }, second = { "x" } },
             { name = "c", prefix = paths(), second = { "x" }, regex = { { "^/", 1 } } },
-            -- These paths imitate the cache key of another path table.
+            -- To share path tables, the router finds them by a text that lists their paths. These paths imitate a part of such a text.
             { name = "c", prefix = { [""] = 1, ["/a"] = 2, ["P2:2:/a"] = 1 }, second = { "x" } },
             { name = "c", prefix = { ["P2:2:/a"] = 1 }, second = { "x" } },
         }

@@ -1,13 +1,14 @@
 local filter_counters = require "headgate.telemetry.filter_counters"
 local fixture = require "spec.support.fixture"
 
--- filter_counters.new(dict, metric name, label values...) returns a function that increments one Prometheus series.
+-- filter_counters.new(dict, metric name, label values...) returns a function that increments one Prometheus series. So new(...)() creates a
+-- counter and increments it once. The metric of these tests has the labels "upstream" and "reason".
 describe("the counters of filters", function()
     local NAME, FAMILY = "refusals_total", "headgate_proxy_refusals_total"
 
     it("list each series that has been incremented once, with escaped labels", function()
         local dict = fixture.dict()
-        filter_counters.new(dict, NAME, "unused", "")
+        filter_counters.new(dict, NAME, "unused", "") -- never incremented, so it is not listed
         filter_counters.new(dict, NAME, 'a"\n', "x")()
         filter_counters.new(dict, NAME, 'a"\n', "x")()
         filter_counters.new(dict, NAME, "b", "y")()
@@ -19,7 +20,7 @@ describe("the counters of filters", function()
 
     it("count an increment as dropped if the dict is full", function()
         local dict = fixture.dict(110) -- 110 bytes are too few to register a series
-        dict:safe_set("dropped", 0)
+        dict:safe_set("dropped", 0) -- this key counts the increments that could not be stored
         filter_counters.new(dict, NAME, "a", "b")()
         assert.same({ {}, 1 }, { filter_counters.lines(dict, FAMILY), dict:get("dropped") })
     end)

@@ -3,8 +3,8 @@ local fixture = require "spec.support.fixture"
 local framing = require "headgate.upstream.framing"
 
 describe("framing", function()
-    --- Run the check for a response status and the request's Upgrade header. Returns the code passed to ngx.exit, or nil if the
-    -- response is allowed. It also asserts that exactly the rejected responses are logged.
+    --- Run the check for a response status and the request's Upgrade header. Returns the code passed to ngx.exit, or nil if the response is
+    -- allowed. It also asserts that the check logs the response if it rejects it, and only then.
     local function exit_code_for(status, upgrade)
         local code, logged = nil, false
         local variables = { headgate_upgrade = upgrade }
@@ -16,7 +16,7 @@ describe("framing", function()
             },
             status = function() return status end,
             handover = fixture.handover(), -- names the request's upstream for the log message
-            get = function(name) return variables[name] end,
+            get = function(name) return variables[name] end, -- reads an nginx variable
         })
         check_response()
         assert.equal(code ~= nil, logged)

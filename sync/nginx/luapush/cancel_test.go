@@ -20,6 +20,7 @@ func TestACancelledRequestLeavesNoConnection(t *testing.T) {
 		defer cancel()
 		clientEnd, proxyEnd := net.Pipe()
 		connected := make(chan struct{})
+		// The dial cancels the request, and completes only after State has returned.
 		client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
 			cancel()
 			<-connected
@@ -29,6 +30,7 @@ func TestACancelledRequestLeavesNoConnection(t *testing.T) {
 			t.Error("the cancelled request succeeded")
 		}
 		close(connected)
+		// ReadAll succeeds only if the client closes its end before the deadline.
 		_ = proxyEnd.SetReadDeadline(time.Now().Add(time.Second))
 		if _, err := io.ReadAll(proxyEnd); err != nil {
 			t.Errorf("the unused connection stays open: %v", err)

@@ -84,7 +84,7 @@ func TestStateWithoutWorkers(t *testing.T) {
 	}
 }
 
-// TestKeys parses a listing of the proxy's shared memory, with lines of the forms "<name> <hash>" and "body/<hash>".
+// TestKeys parses a listing of the proxy's shared memory. A line "<name> <hash>" is a pointer, and a line "body/<hash>" is a stored body.
 func TestKeys(t *testing.T) {
 	c := startFakeProxy(t, respondWith(200, "host/ h0\nhost/a.example h1\nbody/h0\nbody/h1\nbody/orphan\n"))
 	got, err := c.Keys(t.Context())
@@ -95,7 +95,7 @@ func TestKeys(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	c = startFakeProxy(t, respondWith(200, "host/a h1\nhost/b\n"))
+	c = startFakeProxy(t, respondWith(200, "host/a h1\nhost/b\n")) // the second pointer lacks its hash
 	if _, err := c.Keys(t.Context()); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("a broken line: %v", err)
 	}
@@ -135,6 +135,7 @@ func TestErrorResponses(t *testing.T) {
 	}
 }
 
+// A large push is sent in several requests, called parts. However small the records are, a part holds at most maxRecordsPerPart.
 func TestSmallRecordsAreSplitByNumber(t *testing.T) {
 	parts := splitIntoParts(make([]luastate.Record, 2*maxRecordsPerPart+1))
 	if len(parts) != 3 || len(parts[0]) != maxRecordsPerPart || len(parts[2]) != 1 {
@@ -163,6 +164,7 @@ func TestPush(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 		_, _ = io.WriteString(w, `{"revision":41}`)
 	})
+	// The push has 40 bodies of 20 KiB, one body of the maximum size, the commit of revision 42, and a deletion.
 	var records []luastate.Record
 	for i := range 40 {
 		records = append(records, luastate.Record{Op: luastate.OpBody, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 20<<10)})
@@ -216,6 +218,7 @@ func TestPush(t *testing.T) {
 	}
 }
 
+// A push succeeds only if the proxy responds with the revision that was pushed.
 func TestWrongAcknowledgement(t *testing.T) {
 	for _, body := range []string{`{"revision":41}`, `{`, ``} {
 		c := startFakeProxy(t, respondWith(200, body))

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Echo is the health check connection to an nginx worker. Releases 0.1 and 0.2 do not have it and respond with 404, which must become
-// ErrNoEcho. Any other error status must become a different error.
+// Echo is the health check connection to an nginx worker. The proxies of releases 0.1 and 0.2 do not support it and respond with 404, which
+// must become ErrNoEcho. Any other error status must become a different error.
 func TestEchoErrorResponses(t *testing.T) {
 	for status, wantErrNoEcho := range map[int]bool{http.StatusNotFound: true, http.StatusServiceUnavailable: false} {
 		path := filepath.Join(t.TempDir(), "s")

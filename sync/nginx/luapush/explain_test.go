@@ -70,6 +70,7 @@ func testProbe() Probe {
 // parsed: X-Headgate-Explain has the router's decisions, and X-Headgate-Sent has the request that a backend would receive.
 func TestExplain(t *testing.T) {
 	host := "h"
+	// route is what the JSON field "route" in the case "sent" must decode to. Its field "policy" becomes TimeoutsAndTries.
 	route := &RouteView{
 		Type: "exact", Path: "/e", Source: [5]string{"Ingress", "n", "i", "s", "80"}, MaxBody: 5, TimeoutsAndTries: "1,2,3,4",
 		Profile: "p", Redirects: true, Rewrites: true, Backends: []string{"u"}, Unavailable: true,
@@ -103,6 +104,7 @@ func TestExplain(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			socket, got := serveOnce(t, c.response)
 			result, err := Explainer{HTTPSocket: socket}.Explain(t.Context(), testProbe())
+			// The request begins with a PROXY protocol header, which tells nginx the simulated addresses of the client and the listener.
 			want := "PROXY TCP4 192.0.2.1 10.0.0.1 50000 80\r\nGET /a b HTTP/1.1\r\nHost: h\r\nHost: i\r\nX-Forwarded-For: 192.0.2.1\r\n\r\n"
 			if head := <-got; head != want {
 				t.Errorf("sent %q, want %q", head, want)
@@ -153,6 +155,7 @@ func TestExplainErrors(t *testing.T) {
 	}
 }
 
+// A PROXY protocol header has a single IP family. If the families differ, the IPv4 address is written as an IPv4-mapped IPv6 address.
 func TestProxyHeader(t *testing.T) {
 	for _, c := range []struct{ client, listener, want string }{
 		{"192.0.2.1:1", "10.0.0.1:80", "PROXY TCP4 192.0.2.1 10.0.0.1 1 80\r\n"},

@@ -36,7 +36,7 @@ func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn))
 // nginx is "full" when all its connections are in use. It then closes new connections unread, as this fake server does.
 // The client must not mistake that for a dead proxy.
 func TestFullProxyIsNotReportedAsUnreachable(t *testing.T) {
-	path := acceptEach(t, func(net.Listener, net.Conn) {})
+	path := acceptEach(t, func(net.Listener, net.Conn) {}) // the handler does nothing, so each connection is closed unread
 	client := New(Config{Socket: path, FailFastWhenFull: true, Timeout: time.Minute})
 	for range 300 { // repeat, because the server may close before or after the client writes
 		if _, err := client.State(t.Context()); !errors.Is(err, ErrFull) || errors.Is(err, ErrUnreachable) {
@@ -45,6 +45,8 @@ func TestFullProxyIsNotReportedAsUnreachable(t *testing.T) {
 	}
 }
 
+// A dead proxy also closes connections without a response. But unlike a full proxy, it either stops listening, or has read the request
+// before the connection closes.
 func TestDeadProxyIsNotReportedAsFull(t *testing.T) {
 	for name, handle := range map[string]func(net.Listener, net.Conn){
 		"the proxy is killed": func(listener net.Listener, _ net.Conn) { _ = listener.Close() },
@@ -56,8 +58,8 @@ func TestDeadProxyIsNotReportedAsFull(t *testing.T) {
 	}
 }
 
-// The client considers nginx full after dropsUntilFull dropped connections in a row. Without FailFastWhenFull, it must keep trying beyond
-// that number.
+// The client considers nginx full once nginx has dropped dropsUntilFull connections in a row. Without the option FailFastWhenFull, the
+// client must keep trying even then. Here, the server drops twice that many connections before it responds.
 func TestCallRetriesUntilAConnectionIsFree(t *testing.T) {
 	var tries atomic.Int32
 	path := acceptEach(t, func(_ net.Listener, conn net.Conn) {

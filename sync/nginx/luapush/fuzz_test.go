@@ -34,8 +34,8 @@ func FuzzState(f *testing.F) {
 	})
 }
 
-// FuzzSighting checks that parsing the diagnostic headers for `headgate explain` never panics or silently drops a header.
-// It also feeds the second input to the parser of endpoint lists.
+// FuzzSighting checks that parsing the diagnostic headers for `headgate explain` never panics or silently drops a header. It also uses its
+// second input as the JSON of an endpoint list, to fuzz ParsePeers.
 func FuzzSighting(f *testing.F) {
 	f.Add(`{"host":"a","path":"/"}`, `{"request":"GET /x HTTP/1.1","host":"a"}`)
 	f.Add(`[]`, `{"request":" HTTP/ HTTP/1.1"}`)

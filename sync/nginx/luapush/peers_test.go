@@ -9,7 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestView decodes the proxy's report about an upstream's endpoints ("peers"). An upstream is a Service port, such as shop/web/80.
+// TestView decodes the proxy's report about an upstream's endpoints ("peers"). An upstream is a Service port, such as shop/web/80. One with
+// non-default settings has a suffix such as "#1", which the client must escape in the URL.
 // startFakeProxy returns a client whose requests go to the given handler. The third endpoint omits "share", which must default to 1.
 func TestView(t *testing.T) {
 	client := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {

@@ -22,8 +22,8 @@ func (b errorBody) Read([]byte) (int, error) { return 0, b.err }
 func (errorBody) Close() error               { return nil }
 
 // Each case sends one request to a fake API server through the health monitor's transport, and checks which connection fault is recorded.
-// A fault is any sign of an unstable connection. Even a successful full list counts after the initial sync, because an informer lists
-// again only if it has lost its watch. A watch with sendInitialEvents is also a full list, whereas a probe with limit=1 is not.
+// A fault is any sign of an unstable connection. After the initial sync, even a successful full list counts as a fault, because an informer
+// lists again only if it has lost its watch. A watch with sendInitialEvents is also a full list, whereas a probe with limit=1 is not.
 func TestHealthMonitorRecordsConnectionFaults(t *testing.T) {
 	const list, watch = "/apis/networking.k8s.io/v1/ingresses", "/apis/networking.k8s.io/v1/ingresses?watch=true"
 	for _, c := range []struct {

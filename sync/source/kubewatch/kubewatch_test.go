@@ -53,6 +53,7 @@ func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 			name := rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")
 			return snapshot.Key{Namespace: namespace, Name: name}
 		})
+		// earlier is a list from a snapshot that was taken along the way. earlierCopy is its content at that time.
 		var earlier, earlierCopy []*snapshot.Service
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			key := keys.Draw(t, "key")
@@ -116,9 +117,10 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 	if sameName := convert(t, objects, &networkingv1.Ingress{ObjectMeta: objectMeta("web", "u2", "6")}); sameName == other {
 		t.Error("an object of another kind with the same name must give a new copy")
 	}
+	// `other` has replaced `newer` in the cache, because both are the Service shop/web. A late deletion of `newer` must not remove it.
 	objects.drop(newer)
 	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != other {
-		t.Error("dropping an older version must not forget the newer one")
+		t.Error("dropping an object must not remove the object that has taken its name")
 	}
 	objects.retain(func(objectID) bool { return false }) // keep nothing
 	if len(objects.known) != 0 {
@@ -154,6 +156,7 @@ func TestHandlerAppliesInformerEvents(t *testing.T) {
 	if changes != 2 || tables.snapshot() != before {
 		t.Error("relisting an unchanged object must not count as a change")
 	}
+	// An informer that has missed a deletion reports it as DeletedFinalStateUnknown. That event may have only the key, and no object.
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/web", Obj: web})
 	if got := names(); !slices.Equal(got, []string{"api"}) || changes != 3 {
 		t.Errorf("%v after %d changes, want api after 3", got, changes)
@@ -196,7 +199,7 @@ func TestFQDNEndpointSliceIsReportedAsFault(t *testing.T) {
 }
 
 // parseResourceRead recognizes the requests that list or watch a collection, so that headgate can name a missing RBAC permission.
-func TestParseResourceRead(t *testing.T) {
+func TestParseResourceReadAndAdvice(t *testing.T) {
 	for _, c := range []struct {
 		method, url string
 		want        resourceRead // verb, group, resource, namespace
@@ -223,6 +226,7 @@ func TestParseResourceRead(t *testing.T) {
 			t.Errorf("%s %s: got %+v, %v", c.method, c.url, got, ok)
 		}
 	}
+	// advice explains which RBAC rule would allow the request.
 	const want = `may not watch secrets in namespace shop: add to the Role (or ClusterRole) of headgate's ServiceAccount: {apiGroups: ` +
 		`[""], resources: [secrets], verbs: [list, watch]}`
 	if got := (resourceRead{"watch", "", "secrets", "shop"}).advice(); got != want {
@@ -258,7 +262,8 @@ func TestHealthIsLoggedOnlyWhenItChanges(t *testing.T) {
 			t.Errorf("two failures in a row must count as an outage: %+v", c)
 		}
 		recordPolls(refused, nil)
-		// Each of the two outages must be logged once: "retrying" at the start, and the other message after the server had been healthy.
+		// Each of the two outages must be logged once. The outage at the start is logged with "retrying". The second outage follows a healthy
+		// period, and is logged with "what was read last stays".
 		for _, line := range []string{"retrying", "what was read last stays"} {
 			if n := strings.Count(log.String(), line); n != 1 {
 				t.Errorf("%q was logged %d times:\n%s", line, n, log.String())
@@ -293,7 +298,8 @@ func TestDescribeError(t *testing.T) {
 	}
 }
 
-// A successful watch clears the denied list of the same resource too. Success in one namespace does not clear a cluster-wide denial.
+// The monitor lists the requests that RBAC has denied. A successful watch of a resource clears both the denied watch and the denied list of
+// that resource. Success in one namespace does not clear a cluster-wide denial.
 func TestForbiddenRequestsAreTrackedUntilAllowed(t *testing.T) {
 	monitor := newHealthMonitor(slog.New(slog.DiscardHandler), "")
 	respond := func(url string, status int) {
@@ -333,6 +339,7 @@ func TestServerAddresses(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", host, got, want)
 		}
 	}
+	// The address of a connection is recorded. Connecting to the same address twice counts as one change.
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -357,7 +364,8 @@ func TestServerAddresses(t *testing.T) {
 	}
 }
 
-// kubeconfigFormat takes the server URL, optionally followed by more fields of the cluster, and then additional fields of the user.
+// kubeconfigFormat is a format string with two arguments. The first is the server URL, optionally followed by more fields of the cluster.
+// The second adds fields to the user.
 const kubeconfigFormat = `apiVersion: v1
 kind: Config
 clusters: [{name: c, cluster: {server: %s}}]
@@ -392,7 +400,7 @@ func TestLoadKubeconfig(t *testing.T) {
 		{"missing certificate", fmt.Sprintf(kubeconfigFormat, "https://x, certificate-authority: ca.crt", ""), "ca.crt"},
 	} {
 		if c.content != "" {
-			writeFile(t, path, c.content)
+			writeFile(t, path, c.content) // the first case has no content, so its file does not exist
 		}
 		_, err := loadKubeconfig(config)
 		if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), path) {
@@ -402,6 +410,7 @@ func TestLoadKubeconfig(t *testing.T) {
 			t.Errorf("%s: the error shows a token", c.name)
 		}
 	}
+	// A valid kubeconfig may name its CA and its token by paths that are relative to its own folder.
 	writeFile(t, path, fmt.Sprintf(kubeconfigFormat, "https://127.0.0.1:1, certificate-authority: ca.crt", ", tokenFile: token"))
 	writeFile(t, filepath.Join(folder, "ca.crt"), "one")
 	writeFile(t, filepath.Join(folder, "token"), "one")
@@ -418,6 +427,7 @@ func TestLoadKubeconfig(t *testing.T) {
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
 		t.Errorf("files %v", first.files)
 	}
+	// The result has two fingerprints. token covers the token file. contentHash covers the kubeconfig and its certificates.
 	writeFile(t, filepath.Join(folder, "token"), "two")
 	if again, _ := loadKubeconfig(config); again.contentHash != first.contentHash || again.token == first.token {
 		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
@@ -446,8 +456,8 @@ func TestNewRequiresKubeconfigAndStartsEmpty(t *testing.T) {
 
 // Run must return when it is canceled, even if the server does not behave like an API server.
 func TestRunEndsWhateverTheServerDoes(t *testing.T) {
-	var agents sync.Map
-	var hits atomic.Int32
+	var agents sync.Map   // the User-Agent values that the servers have received
+	var hits atomic.Int32 // the number of requests to all servers
 	for name, serve := range map[string]http.HandlerFunc{
 		"not found": func(w http.ResponseWriter, r *http.Request) { http.NotFound(w, r) },
 		"refuses":   func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) },
@@ -472,7 +482,8 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- source.Run(ctx) }()
 			deadline := time.After(10 * time.Second)
-			// Wait for a health error. The "garbage" server passes /readyz with its status 200, so wait for a few requests in that case.
+			// Wait until Health reports an error. The "garbage" server never causes one, because its status 200 passes the check of /readyz. In that
+			// case, wait for six requests instead.
 			for source.Health().LastError == "" {
 				if name == "garbage" && hits.Load() >= before+6 {
 					break
@@ -508,7 +519,7 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 	}
 }
 
-// A replaced kubeconfig must be tried immediately, long before the periodic rescan.
+// Run must use a replaced kubeconfig immediately, long before it would check the file again anyway (every rescanInterval).
 func TestRunFollowsTheKubeconfig(t *testing.T) {
 	// Each version of the kubeconfig has its number in the server URL's path, so a request shows which version is in use.
 	versions := make(chan string, 1)

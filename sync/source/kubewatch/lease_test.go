@@ -17,15 +17,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The headgate hosts record on a shared Lease which Ingresses without a class they serve. A recently renewed Lease without that
-// annotation belongs to an older release, which serves all of them.
-// Each step changes the fake API server's response. The snapshot must follow, and must keep the last record while the Lease cannot be
-// read. The Lease is polled every leasePeriod (30 s), but after leaseRetry (1 s) if the API server has failed or an older release holds it.
+// The edge hosts record which Ingresses without a class they serve, in an annotation of a shared Lease. A recently renewed Lease without
+// that annotation belongs to an older release, which serves all Ingresses without a class.
+//
+// Each step changes the fake API server's response. The snapshot's copy of the record (Classless) must follow, and must stay as it is while
+// the Lease cannot be read.
 func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		web := snapshot.Key{Namespace: "shop", Name: "web"}
-		var mu sync.Mutex // guards the fake response and the request count
-		status, body, requests := http.StatusInternalServerError, "{}", 0
+		var mu sync.Mutex                                                 // guards the fake response and the request count
+		status, body, requests := http.StatusInternalServerError, "{}", 0 // the very first read fails
 		client, err := kubernetes.NewForConfig(&rest.Config{
 			Host: "http://api.test", QPS: -1, // no client-side rate limit
 			ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
@@ -54,6 +55,8 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		}()
 		<-firstRead
 		renewed := `"spec": {"renewTime": "` + time.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00") + `"}`
+		// The Lease is normally polled every leasePeriod (30 s). If the API server has failed, or an older release holds the Lease, the next poll
+		// comes after leaseRetry (1 s). So the wait of each step depends on the response of the step before it.
 		for _, step := range []struct {
 			name   string
 			status int

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// TLS Secrets come from a list, and Opaque Secrets from individual watches. Here the Secret "peers" is recreated as Opaque and then as
-// TLS again, with the events of the two watches out of order. An event of one watch must never remove the other watch's Secret.
+// headgate watches all TLS Secrets together, and each referenced Opaque Secret individually, by name. Here the Secret "peers" is recreated
+// as Opaque and then as TLS again, with the events of the two watches out of order. An event of one watch must never remove the other
+// watch's Secret.
 func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 	// objects converts Kubernetes objects into headgate's trimmed copies. tables stores those copies, and builds snapshots from them.
 	// In this test, each Secret's UID also serves as its resource version.
@@ -47,6 +48,7 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 			t.Errorf("%s: %s, want %s", step, got, want)
 		}
 	}
+	// These are the three successive versions of the Secret "peers".
 	first := tlsSecret("u1")
 	second := opaqueSecret("peers", "u2")
 	third := tlsSecret("u3")
@@ -65,15 +67,17 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 	if got := tables.size(); got != 3 {
 		t.Errorf("%d objects", got)
 	}
-	// Only entries that headgate can use are kept in memory, which excludes the long text under "password".
+	// An Opaque Secret keeps only the entries that headgate can use, such as a CA or password data. The long text under "password" is not one
+	// of them.
 	alpha := tables.snapshot().Secrets[0]
 	if keys := slices.Sorted(maps.Keys(alpha.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
 		t.Errorf("kept %v", keys)
 	}
 }
 
-// At most 600 Secrets are watched by name. Namespaces that reference thousands must not crowd out a small one: "shop" gets all its 20,
-// and the two large namespaces share the other 580. Each Secret over the limit is reported as a fault until there is room again.
+// At most 600 Secrets (maxNamedWatches) are watched by name. Namespaces that reference thousands must not crowd out a small one: "shop"
+// gets all its 20, and the two large namespaces share the other 580. Each Secret over the limit is reported as a fault until there is room
+// again.
 func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	changes := 0
 	secrets := &namedSecrets{log: slog.New(slog.DiscardHandler), tables: newTables(), notifyChanged: func() { changes++ }}

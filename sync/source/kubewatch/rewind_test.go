@@ -21,9 +21,11 @@ func (alreadySynced) Done() <-chan struct{} {
 	return done
 }
 
-// After a connection failure, detectRewind compares the informer's last resourceVersion with the API server's. A lower version means
-// that etcd was restored, and must request a new session with the reason rewind. Otherwise only a long outage requests one.
-// A session is one Kubernetes client with its informers, so a new session lists all objects again.
+// A session is one Kubernetes client with its informers. Renewing the session lists all objects again.
+//
+// After a connection failure, detectRewind compares the informer's last resourceVersion with the API server's. If the server's version is
+// lower, etcd was restored from a backup, and detectRewind must request a renewal with the reason `rewind`. Otherwise it requests a renewal
+// only after a long outage, with the reason `reconnect`.
 func TestDetectRewind(t *testing.T) {
 	forbidden := apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil)
 	const noRenewal = renewalReason(-1)
@@ -31,8 +33,8 @@ func TestDetectRewind(t *testing.T) {
 		name                           string
 		informerVersion, serverVersion string
 		err                            error // the error from fetching the server's version
-		outage                         bool
-		wantDone                       bool // whether the check completes, and so need not be repeated
+		outage                         bool  // the connection was lost for a long time
+		wantDone                       bool  // whether the check completes, and so need not be repeated
 		want                           renewalReason
 	}{
 		{name: "a short interruption", informerVersion: "10", serverVersion: "12", wantDone: true, want: noRenewal},

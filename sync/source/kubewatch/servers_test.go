@@ -20,8 +20,9 @@ func TestKnownServers(t *testing.T) {
 	config := Config{ServersFile: filepath.Join(t.TempDir(), "api-servers.json"), SaveServers: true}
 	log := slog.New(slog.DiscardHandler)
 	known := loadServers(config, log)
+	// add records the API servers that the cluster lists. The second time, the cluster lists only one, because the other two are down.
 	known.add(cluster, []netip.AddrPort{server(1), server(2), server(3)})
-	known.add(cluster, []netip.AddrPort{server(3)}) // the other two are down
+	known.add(cluster, []netip.AddrPort{server(3)})
 
 	// failoverServers lists the alternatives to the kubeconfig's own server (192.0.2.1), starting with the most recently seen.
 	withCA := rest.TLSClientConfig{CAData: []byte("ca")}
@@ -42,6 +43,7 @@ func TestKnownServers(t *testing.T) {
 	if canFailOver(&rest.Config{Host: "https://rancher.test/k8s/clusters/c-1", TLSClientConfig: withCA}) {
 		t.Error("the credentials for a proxy would be sent to the API servers")
 	}
+	// However many servers come and go, the list keeps only the newest maxServers.
 	var newest netip.AddrPort
 	for i := range 3 * maxServers {
 		newest = server(10 + i)

@@ -36,7 +36,8 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	}
 }
 
-// checkStoreOfRelease loads the sample files of a release. Each kind must be known, and must have at least one object with a name.
+// checkStoreOfRelease loads the sample files of a release. Each kind must count as completely loaded, and must have at least one object
+// with a name.
 func checkStoreOfRelease(t *testing.T, release, server string) {
 	st := &store{dir: "../../../test/e2e/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
 	wantEveryKind := func(string) bool { return true }
@@ -46,7 +47,7 @@ func checkStoreOfRelease(t *testing.T, release, server string) {
 		kind, _ := snapshot.KindNamed(name)
 		objects := slices.Collect(kind.All(state.objects))
 		if !state.completeKinds[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
-			t.Fatalf("%s: known %t, objects %+v", name, state.completeKinds[name], objects)
+			t.Fatalf("%s: complete %t, objects %+v", name, state.completeKinds[name], objects)
 		}
 	}
 	if rules := state.objects.HTTPRoutes[0].Spec.Rules; len(rules) != 1 || len(rules[0].Filters) != 1 {

@@ -12,6 +12,7 @@ import (
 	"headgate/sync/source/layers"
 )
 
+// emptySource stands for a cluster without any objects.
 type emptySource struct{ s snapshot.Snapshot }
 
 func (*emptySource) Changed() <-chan struct{}               { return nil }
@@ -24,7 +25,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// testStore is the store of `headgate apply`, layered on an empty source. Its Snapshot method returns the objects that would be served.
+// testStore is the store of `headgate apply`, layered on an empty source. The Overlay changes the stored manifests, and the Stack's
+// Snapshot method returns the objects that would be served.
 type testStore struct {
 	*Overlay
 	*layers.Stack
@@ -124,6 +126,7 @@ func TestAManifestIsNotServedWhileItsSettingsWaitForAReload(t *testing.T) {
 	cancel()
 	// Act as the reconcile loop: report that the proxy has the snapshot, but that the Service's settings still wait for an nginx reload.
 	applied.MarkApplied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
+	// "blog" stands for any other manifest, which must not have to wait.
 	if applied.AwaitServed(ended, "shop") || !applied.AwaitServed(ended, "blog") {
 		t.Error("only the manifest shop must wait for the reload")
 	}

@@ -55,6 +55,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
+		// Set the proxy in every step, because the step "a restart" creates a new folder.
 		f.proxy = proxy
 		f.scan(t.Context())
 		plugins, faults := f.content()

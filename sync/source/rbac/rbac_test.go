@@ -68,6 +68,7 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 				t.Errorf("%s: %s has two rules", name, id)
 			}
 			seen[id] = true
+			// Why is the rule's explanation in the YAML, and roleSuffix names the role that contains the rule.
 			if r.Why == "" || len(r.Verbs) == 0 || r.roleSuffix == "" {
 				t.Errorf("%s: the rule lacks a reason, verbs or a role: %+v", name, r)
 			}
@@ -87,11 +88,12 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 			}
 		}
 	}
-	inside := optionsWith(func(c *config.Config) {
+	// If headgate already reads the namespace of the default certificate, it needs no rule that names this one Secret.
+	certificateInServedNamespace := optionsWith(func(c *config.Config) {
 		c.Namespaces = []string{"certs"}
 		c.DefaultCertificate = "certs/wildcard"
 	})
-	for _, r := range Rules(inside) {
+	for _, r := range Rules(certificateInServedNamespace) {
 		if r.Resource == "secrets" && len(r.Names) > 0 {
 			t.Error("a default certificate in a namespace that is read needs no rule of its own")
 		}
@@ -122,8 +124,8 @@ func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
 	}
 }
 
-// Every setup needs an optional rule for the ConfigMap in which Kubernetes publishes its CA. That includes the reduced rules for an
-// additional cluster, which only supplies endpoints (ForEndpoints).
+// Every setup needs an optional rule for the ConfigMap in which Kubernetes publishes its CA. That also holds for ForEndpoints, the reduced
+// options for an additional cluster from which headgate only reads endpoints.
 func TestEveryModeCanReadTheClusterCA(t *testing.T) {
 	for name, o := range optionVariants() {
 		readsCA := func(r Rule) bool {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// reportedFailures decodes a proxy report of count failed requests, with five samples. The report starts with a malformed line, which
-// must be skipped.
+// reportedFailures decodes a report of the proxy about count failed requests for the endpoint 10.0.0.1:80, with five empty sample requests.
+// The report starts with a malformed line, which must be skipped.
 func reportedFailures(at time.Time, route, reason string, count int) []failureGroup {
 	const line = `{"second":%d,"route":%q,"reason":%q,"endpoints":{"10.0.0.1:80":true},"count":%d,"samples":[{},{},{},{},{}]}`
 	return decodeFailures(fmt.Appendf(nil, "not JSON\n"+line+"\n", at.Unix(), route, reason, count))
@@ -54,6 +54,7 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 		}
 		m.Add(now, nil)
 	}
+	// fakeChannel connects the standby to the Meters of the other hosts, by host name.
 	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}}
 	const maxRoutes, allHosts = 10, ""
 	all, err := g.Traffic(t.Context(), maxRoutes, allHosts)
@@ -68,8 +69,8 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 // A scanner causes 1000 failures on 100 host names, and then an outage causes 10 more. The outage must still be logged, and one line
 // must count the failures that were left out.
 //
-// In each period, the log has a limit of lines for each class of reasons, which stops the scanner, and a lower limit for each pair of
-// route and reason, which applies to the outage.
+// In each period, the log has two limits. The number of lines for each class of reasons is limited to linesPerClass, which stops the
+// scanner. Each pair of route and reason has the lower limit linesPerRouteAndReason, which applies to the outage.
 func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
 	var out strings.Builder
 	l := failureLog{log: slog.New(slog.NewTextHandler(&out, nil))}

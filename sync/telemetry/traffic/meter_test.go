@@ -19,8 +19,8 @@ var (
 
 func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-// encodeRecord encodes one record of the proxy's traffic report, with 1000 bytes sent. The successful requests took 10 to 25 ms, and the
-// errors took more than 10 s.
+// encodeRecord encodes one record of the proxy's traffic report: the traffic of one route in one second, with 1000 bytes sent. The
+// successful requests took 10 to 25 ms, and the errors took more than 10 s.
 func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
 	// A record is an array of 32-bit words, followed by the label that identifies the route.
@@ -39,8 +39,8 @@ func encodeRecord(second int, host model.HostName, requests, serverErrors uint32
 	return append(b, label...)
 }
 
-// Two routes get requests for 20 seconds. Then one poll of the proxy fails, and finally the requests leave the window of 40 seconds on
-// which the current figures are based.
+// Two routes get requests for 20 seconds. Then one poll of the proxy fails. The current figures cover a window of the last 40 seconds, so
+// by second 60 all those requests have left the window.
 func TestFiguresFollowTheWindow(t *testing.T) {
 	var m Meter
 	for s := 1; s <= 20; s++ {
@@ -74,7 +74,8 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	if len(m.routes) > 0 || all.Now != (Figures{}) {
 		t.Errorf("got %d routes and %+v, want an empty window", len(m.routes), all.Now)
 	}
-	// Hour.Rate is the history of the last hour, oldest first, in steps of 10 seconds. For example, lastMinute[3] covers seconds 30 to 39.
+	// Hour.Rate is the history of the last hour, oldest first, in steps of 10 seconds. So lastMinute[1] covers the seconds 10 to 19, which had
+	// traffic, and lastMinute[3] the seconds 30 to 39, which had the failed poll.
 	lastMinute := all.Hour.Rate[hourSteps-6:]
 	withTraffic, failedPoll, idle := lastMinute[1], lastMinute[3], lastMinute[5]
 	if *withTraffic != 110 || *idle != 0 {

@@ -18,7 +18,7 @@ import (
 func TestCommandsReportFailureReasons(t *testing.T) {
 	t.Parallel()
 	s := newTestGateway(t, "")
-	s.Configure("accessLog: {path: " + s.accessLog + "}") // the default format
+	s.Configure("accessLog: {path: " + s.accessLog + "}") // replaces the test gateway's JSON format with the default format
 	// refusingEndpoints are port 81 of three loopback addresses, where nothing listens.
 	failureCase{name: "port", endpoints: refusingEndpoints}.install(t, s)
 	failureCase{name: "limit", annotations: annotate("limit-rpm=1")}.install(t, s)
@@ -26,7 +26,7 @@ func TestCommandsReportFailureReasons(t *testing.T) {
 	removeClass := [2]string{"  ingressClassName: edge\n", ""} // a text of the Ingress manifest, and its replacement
 	failureCase{name: "classless", edit: removeClass}.install(t, s)
 	s.Start()
-	s.Settle(t)
+	s.Settle(t) // waits until nginx serves the manifests
 	// command returns a function that runs a headgate command and returns its output. Some commands show only the last 30 seconds, so the
 	// function first sends ten more requests to each of two failing routes.
 	command := func(args ...string) func() string {

@@ -7,6 +7,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// gatewayObjects defines a Gateway with one route for each kind of failing backend. The listener "broken" names a Secret that is missing.
 const gatewayObjects = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -44,21 +45,25 @@ func TestReasonsOfGatewayAPIAndTLS(t *testing.T) {
 listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 tls: {rejectUnknownNames: true}
 loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
+	// Add the certificate for good.test, and the four Services of the route. Service.At takes the addresses of a Service's endpoints. The
+	// backend "hang" never responds, "stall" stops in the middle of the body, "refuse" refuses connections, and "busy" returns 503.
 	s.Write("gateway.yaml", gatewayObjects, product.TLSSecret("tls", product.Issue(t, nil, "good", "good.test")),
 		product.Service{Name: "hang"}.At(startBackend(t, hang)), product.Service{Name: "stall"}.At(startBackend(t, stallInBody)),
 		product.Service{Name: "refuse"}.At(refusingEndpoints...), product.Service{Name: "busy"}.At(startBackend(t, respondWith(503))))
 	s.Start()
-	s.Settle(t)
-	client := httpclient.To("10.244.128.1")
+	s.Settle(t)                             // waits until nginx serves these objects
+	client := httpclient.To("10.244.128.1") // sends every request to the Gateway's address, whatever the URL's hostname is
 
 	for _, name := range []string{"hang", "stall", "refuse", "busy"} {
 		client.Get(t.Context(), "http://"+name+".test:8080/"+name)
 	}
+	// Each of the next four requests must fail for the reason that its comment names.
 	client.Get(t.Context(), "http://other-port.test/")                   // no-listener: the Gateway does not listen on port 80
 	httpclient.To("127.0.0.1").Get(t.Context(), "https://unknown.test/") // unknown-server-name: rejectUnknownNames applies
 	client.Get(t.Context(), "https://unknown.test:8443/")                // no-tls-listener: no listener has this hostname
 	client.Get(t.Context(), "https://broken.test:8443/")                 // no-certificate: the listener's Secret is missing
 
+	// A logLine consists of the request's host, the reason for the failure, and the status.
 	s.awaitAccessLog(t, logLine{"hang.test", "endpoint-timeout", 504})
 	s.awaitAccessLog(t, logLine{"stall.test", "response-timeout", 200}) // The status was sent before the body stalled.
 	s.awaitAccessLog(t, logLine{"refuse.test", "connection-refused", 502})

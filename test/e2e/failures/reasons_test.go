@@ -26,8 +26,8 @@ import (
 // gets its own Ingress, Service and hostname.
 // For example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
 //
-// A sender sends the requests of a case. sendGETs(path, count, headers...) sends ordinary requests. sendRaw(method, text) writes the
-// request line and the Host header, followed by text, which may be malformed.
+// The type sender is a function that sends the requests of a case. sendGETs(path, count, headers...) returns one that sends ordinary
+// requests. The sender from sendRaw(method, text) writes the request line and the Host header, followed by text, which may be malformed.
 type failureCase struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
@@ -65,9 +65,11 @@ var refusingEndpoints = []string{"127.0.0.1:81", "127.0.0.2:81", "127.0.0.3:81"}
 
 // gatewayCases lists requests that the gateway itself rejects.
 func gatewayCases() []failureCase {
+	// withTLS returns an edit that adds a TLS section for NAME.test to the Ingress.
 	withTLS := func(name string) [2]string {
 		return [2]string{"  rules:", "  tls: [{hosts: [" + name + ".test], secretName: tls}]\n  rules:"}
 	}
+	// overTLS returns a sender that uses HTTPS, with the given server name (SNI) and without a client certificate.
 	overTLS := func(serverName string) sender {
 		return func(t *testing.T, s *testGateway, host string) {
 			settings := &tls.Config{ServerName: serverName, InsecureSkipVerify: true}
@@ -89,6 +91,7 @@ func gatewayCases() []failureCase {
 		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
 		{reason: "maintenance", status: 503, policy: "maintenance: {}"},
 		{reason: "bad-request", status: 400, send: sendRaw("POST", "Content-Length: many\r\n\r\n"), unrouted: true},
+		// A backend could read this path as /app/admin, which installSharedObjects protects with an IP allow-list.
 		{reason: "ambiguous-url", status: 400, send: sendGETs("/app/admin;x", 1)},
 		{reason: "request-header-too-large", status: 400, send: sendGETs("/app", 1, "Cookie: "+strings.Repeat("a", 70_000)), unrouted: true},
 		{reason: "body-too-large", status: 413, send: sendRaw("POST", "Content-Length: 99000000\r\nConnection: close\r\n\r\n")},
@@ -97,8 +100,10 @@ func gatewayCases() []failureCase {
 			send: sendRaw("POST", "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n800\r\n"+strings.Repeat("a", 0x800)+"\r\n0\r\n\r\n"),
 		},
 		{reason: "client-timeout", status: 408, send: sendRaw("POST", "Content-Length: 10\r\n\r\nhalf")},
+		// runFailureCases configures the gateway to block this user agent.
 		{reason: "blocked", status: 403, send: sendGETs("/app", 1, "User-Agent: unwanted"), unrouted: true},
 		{reason: "ip-denied", status: 403, annotations: annotate("whitelist-source-range=192.0.2.0/24")},
+		// The Services auth-401 and auth-403 always respond with that status, and auth-dead refuses connections.
 		{reason: "unauthenticated", status: 401, annotations: annotate("auth-url=http://auth-401.default.svc.cluster.local/")},
 		{reason: "forbidden", status: 403, annotations: annotate("auth-url=http://auth-403.default.svc.cluster.local/")},
 		{reason: "auth-unavailable", status: 500, annotations: annotate("auth-url=http://auth-dead.default.svc.cluster.local/")},
@@ -117,6 +122,7 @@ func gatewayCases() []failureCase {
 		},
 		{reason: "plugin-denied", status: 402, plugin: "return { access = function(r) r:respond(402) end }"},
 		{reason: "plugin-failed", status: 500, plugin: `return { access = function() error("broken") end }`},
+		// The plugin fails in the response body, after the status 200 has been sent.
 		{name: "plugin-cuts", reason: "plugin-failed", status: 200, plugin: `return { body = function() error("broken") end }`},
 		{reason: "rate-limited", status: 503, annotations: annotate("limit-rpm=1"), send: sendGETs("/app", 15)},
 		{
@@ -137,6 +143,7 @@ func gatewayCases() []failureCase {
 // backendCases lists failures during the exchange with a backend, followed by similar requests that must count as successes.
 func backendCases() []failureCase {
 	return []failureCase{
+		// Handlers: hang never responds, stallInBody stops in the middle of the body, and writeAndClose writes raw bytes and disconnects.
 		{
 			reason: "backend-busy", status: 503, service: product.Service{Annotations: `headgate.io/max-requests: "1"`},
 			annotations: annotate(unbuffered), handler: stallInBody, send: sendTwoConcurrently,
@@ -199,6 +206,7 @@ func backendCases() []failureCase {
 		{name: "ok-until-closed", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(closeDelimitedResponse)},
 		{name: "ok-until-closed-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(closeDelimitedResponse)},
 		{
+			// The edit sends the route to the Service h2, which speaks HTTP/2 over TLS.
 			name: "ok-grpc", status: 200, annotations: annotate("backend-protocol=GRPCS"),
 			edit: [2]string{"service: {name: ok-grpc", "service: {name: h2"},
 		},
@@ -258,7 +266,8 @@ func installSharedObjects(t *testing.T, s *testGateway) {
 	h2.EnableHTTP2 = true
 	h2.StartTLS()
 	t.Cleanup(h2.Close)
-	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
+	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list. The last argument of s.Write
+	// makes it from the standard Ingress for the name "admin", by replacing its host, its path and its Service.
 	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
 	s.Write("shared.yaml",
 		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),
@@ -324,7 +333,7 @@ func needModSecurity(t *testing.T) {
 
 // checkReports checks that the reason appears in the traces, the metrics, the daemon's log and the status.
 func (c failureCase) checkReports(t *testing.T, s *testGateway, collector *backend.Backend) {
-	route := ""
+	route := "" // the Ingress as namespace/name; it stays empty for an unrouted request, and then matches any line
 	if !c.unrouted {
 		route = "default/" + c.id()
 		awaitLineContaining(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
@@ -337,7 +346,8 @@ func (c failureCase) checkReports(t *testing.T, s *testGateway, collector *backe
 	}
 }
 
-// The four bytes are the protobuf tags and lengths between the key of an attribute and its value.
+// reasonAttribute matches the key of a span's reason attribute, and the four bytes of protobuf tags and lengths between that key and its
+// value.
 var reasonAttribute = regexp.MustCompile(`(?s)(headgate\.failure\.reason).{4}`)
 
 // exportedSpans returns the protobuf messages that the collector has received, with a space between the reason's key and value.

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds headgate, and runs the tests in a network namespace of their own. It skips them if that is not possible.
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		needs.OrSkipPackage(netns.Isolated())
@@ -61,6 +62,7 @@ spec:
 `, name, strings.Join(entries, ", "))
 }
 
+// logLine has the fields of a JSON access log entry that the tests compare.
 type logLine struct {
 	Host, Reason string
 	Status       int
@@ -103,6 +105,7 @@ func awaitLineContaining(t *testing.T, read func() string, parts ...string) {
 	})
 }
 
+// metrics returns a function that reads the gateway's Prometheus metrics, for use with awaitLineContaining.
 func (g *testGateway) metrics(t *testing.T) func() string {
 	return func() string { return g.Scrape(t.Context()).Body }
 }
@@ -116,8 +119,10 @@ func respondWith(status int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 }
 
+// hang never responds. It returns when the client has disconnected.
 func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 
+// stallInBody sends the headers and the beginning of the body, and then hangs.
 func stallInBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "the beginning")
 	_ = http.NewResponseController(w).Flush()
@@ -168,14 +173,17 @@ func sendRaw(method, afterHostHeader string) sender {
 
 // sendTwoConcurrently sends a request while the response to another one is still open.
 func sendTwoConcurrently(t *testing.T, s *testGateway, host string) {
-	s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"})
+	s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}) // returns after the headers, and leaves the body open
 	sendGETs("/app", 1)(t, s, host)
 }
 
+// disconnectDuringBody closes the connection as soon as the response's headers have arrived.
 func disconnectDuringBody(t *testing.T, s *testGateway, host string) {
 	_ = s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}).Body.Close()
 }
 
+// sendWithClientTimeout gives up after four seconds. The gateway records the reason client-gave-up only for a client that has waited for
+// more than a second.
 func sendWithClientTimeout(t *testing.T, s *testGateway, host string) {
 	client := s.HTTPClient()
 	client.Timeout = 4 * time.Second

@@ -13,13 +13,13 @@ import (
 )
 
 // The upgrade tests check that the current code can read sample files that release 0.4 wrote. This file makes sure that there is a
-// sample for every path that docs/reference/files.md documents. A sample is a file in the test data folder release04, or an entry
-// of the backup archive in that folder.
+// sample for every path that docs/reference/files.md documents. A sample is a file in testdata/0.4 (the constant release04), or an entry of
+// the backup archive in that folder.
 
 // sampleFolders maps each documented folder to the glob pattern of its samples in the test data.
 var sampleFolders = map[string]string{
 	"/etc/headgate/":     "etc",
-	"/var/lib/headgate/": "*state",
+	"/var/lib/headgate/": "*state", // state, new-host-state and cluster-state
 	"/run/headgate/":     "run",
 	"/var/log/headgate/": "log",
 }

@@ -58,7 +58,7 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 func TestTheDowngradeKeepsTheCertificatesOfACME(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("jq"))
 	codeBlocks, _ := markdown.Split(downgradeSection(t, "Keep the certificates of ACME"))
-	state, err := filepath.Abs(release03 + "/state")
+	state, err := filepath.Abs(release03 + "/state") // the state folder that release 0.3 wrote, with a certificate for acme.example.com
 	product.Must(t, err)
 	script := strings.NewReplacer("/var/lib/headgate", state, "shop.example.com", "acme.example.com").Replace(codeBlocks[0].Text)
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)

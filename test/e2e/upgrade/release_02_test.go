@@ -18,15 +18,16 @@ import (
 // release02 holds the files that release 0.2 left on a host. The tests check that the current release can take them over. The host had
 // this history:
 //   - It served site.yaml, like the sample of the first release.
-//   - It served valid versions of torn.yaml, the HTTPRoute and the ConfigMap (body size 3m), which then became invalid.
+//   - It served valid versions of the file torn.yaml, of an HTTPRoute and of a ConfigMap (body size 3m). All three then became invalid.
 //   - A Service that was later deleted had 192.0.2.23, so the Service "kernel" got 192.0.2.24 and must keep it.
 //   - Someone applied the manifest "extra", created an API token and rotated the gossip key once.
 //
-// The subfolder gateway-api comes from a daemon with a cluster, and package kubewatch tests it. The default certificate is omitted,
-// because it is ordinary PEM and its private key should not be in the repository.
+// The subfolder gateway-api comes from a daemon with a cluster, and package kubewatch tests it. The default certificate is omitted, because
+// it is ordinary PEM and its private key should not be in the repository.
 const release02 = "testdata/0.2"
 
-// settings02 is the configuration that goes with those files. Its format argument is the path of the gossip key.
+// settings02 is the configuration that goes with those files. Its format argument is the path of the gossip key, which protects the
+// messages between hosts.
 const settings02 = `
 dashboard: {listen: "127.0.0.1:9792"}
 compat: {ingressNginx: {configMap: default/settings}}
@@ -48,7 +49,8 @@ func newHostWithVIP(t *testing.T, sample, settings string) host {
 	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
 	h := newHost(t, sample, fmt.Sprintf(settings02, key)+settings)
 	product.Must(t, os.Chmod(h.statePath("gossip.keyring"), 0o600))
-	// The last good copy of a manifest is named after the hash of the manifest's path, so rename the copies for this test's folder.
+	// The last good copy of a manifest is named after the hash of the manifest's path. The sample's manifests were in the folder
+	// sampleManifests, so rename the copies to match this test's folder, h.Manifests.
 	lastGoodPath := func(manifest string) string {
 		sum := sha256.Sum256([]byte(manifest))
 		return h.statePath(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
@@ -56,13 +58,14 @@ func newHostWithVIP(t *testing.T, sample, settings string) host {
 	for _, name := range []string{"/site.yaml", "/services.yaml", "/torn.yaml"} {
 		product.Must(t, os.Rename(lastGoodPath(sampleManifests+name), lastGoodPath(h.Manifests+name)))
 	}
+	// Give the host's network namespace the interface eth0, as one end of a veth pair.
 	veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
 	veth.PeerName = "eth1"
 	product.Must(t, h.network.Netlink().LinkAdd(veth))
 	h.network.Up(t, "eth0")
 	h.network.Up(t, "eth1")
 	h.network.AddAddress(t, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
-	// Make the addresses of the Gateway and the TCP stream local, as if this host owned those VIPs.
+	// Make the addresses of the Gateway (192.0.2.28) and the TCP stream (192.0.2.29) local, as if this host owned those VIPs.
 	product.Must(t, h.network.Do(exec.CommandContext(t.Context(), "ip", "route", "add", "local", "192.0.2.28/31", "dev", "lo").Run))
 	return h
 }
@@ -86,9 +89,9 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
 	product.Must(t, os.Remove(h.statePath("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
-	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
-	h.awaitOutput(t, `default/settings changes maxBodySize`, "status")
-	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")    // the winner of the path conflict
+	h.awaitOutput(t, `default/settings changes maxBodySize`, "status")  // the last good version of the ConfigMap
+	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain") // the load-balancing algorithm of the Service
 	h.awaitOutput(t, `default/kernel +192\.0\.2\.24 `, "services")
 	h.awaitOutput(t, `serves +9 hosts, 14 routes`, "status")
 	h.checkServesSample02(t)
@@ -104,7 +107,8 @@ func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	newHost02(t).checkServesWithoutDaemon(t, "388d3f58")
 }
 
-// checkServesWithoutDaemon starts only those two processes. keyID identifies the gossip key that is active in the sample.
+// checkServesWithoutDaemon starts only the VIP process and the stream process, and checks that they serve. keyID identifies the gossip key
+// that is active in the sample.
 func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
@@ -113,7 +117,7 @@ func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 	}
 	h.awaitOutput(t, `routes +1 to pods installed`, "vip", "status")
 	h.awaitOutput(t, `services +3 addresses, 1 ports`, "vip", "status")
-	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status") // the key from before the rotation
+	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status") // 9a3d15a7 is the key from before the rotation
 	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
 

@@ -43,6 +43,7 @@ type policySample struct {
 	recorded time.Time
 }
 
+// settings03 is the additional configuration for such a sample. DIR stands for a temporary folder.
 const settings03 = `
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, includeDir: DIR}
 pluginDir: DIR/plugins
@@ -74,7 +75,7 @@ func (s policySample) newHost(t *testing.T) host {
 	h := newHostWithVIP(t, s.dir, strings.ReplaceAll(settings03, "DIR", dir))
 	// Set the binary in the environment, because HEADGATE_TEST_PROXY would override a setting in headgate.yaml.
 	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx")
-	// git does not store file owners, and nginx's workers may run as another user
+	// Open the cache files to all users, because git does not store file owners, and nginx's workers may run as another user.
 	_, err := h.network.Shell("chmod -R a+rwX " + h.statePath("bodies/*"))
 	product.Must(t, err)
 	return h
@@ -129,7 +130,7 @@ func TestRelease03IsServedWithoutADaemon(t *testing.T) {
 // checkServedBy sends requests for each feature of the sample, and looks for the expected text in curl's output.
 func (s policySample) checkServedBy(t *testing.T, h host) {
 	t.Helper()
-	h.checkServesSample02(t)
+	h.checkServesSample02(t) // the routes that the host already had with release 0.2
 	expect := func(want, url string, options ...string) {
 		t.Helper()
 		options = append(options, "--include", "--connect-to", ":80:"+h.HTTP, "--connect-to", ":443:"+h.HTTPS, url)
@@ -141,8 +142,10 @@ func (s policySample) checkServedBy(t *testing.T, h host) {
 	expect("error: 401", "http://login.example.com/", "--data", "x") // a POST without the cookie
 	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.readTrimmed(t, "jwt"))
 	expect("error: 401", "http://jwt.example.com/")
+	// The stored quota has one of its three requests left.
 	expect("200 OK", "http://quota.example.com/third")
 	expect("error: 429", "http://quota.example.com/fourth")
+	// The stored GeoIP database puts 192.0.2.1 in an allowed country, but not the loopback address.
 	expect("200 OK", "http://country.example.com/", "--interface", "192.0.2.1")
 	expect("error: 403", "http://country.example.com/")
 	expect("X-Cache-Status: HIT", "http://cache.example.com/stored")
@@ -182,6 +185,7 @@ func TestACMESecretsOfRelease03AreRead(t *testing.T) {
 	}
 }
 
+// The admission webhook's keys are stored twice: in a Secret, and in the state folder. Each copy has three generations of keys.
 func TestWebhookKeysOfRelease03AreRead(t *testing.T) {
 	var secret corev1.Secret
 	product.Must(t, json.Unmarshal(read(t, release03+"/secrets/webhook.json"), &secret))

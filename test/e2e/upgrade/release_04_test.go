@@ -17,8 +17,8 @@ import (
 
 // release04 holds the files that release 0.4 left on a pair of hosts. The tests check that the current release can take them over.
 //
-//   - state, etc, run, log, backup.tar.gz and join are from the first host. It had a login session, a quota, a cached response,
-//     an ACME certificate, a plugin, an included nginx directive and a GeoIP database (see release03).
+//   - The entries state, etc, run, log, backup.tar.gz and join are from the first host. Like the host of the sample release03, it had
+//     a login session, a quota, a cached response, an ACME certificate, a plugin, an included nginx directive and a GeoIP database.
 //   - new-host-state is from the second host, while it still lacked the plugin, the directive and the database.
 //   - cluster-state is from the first host with simulated API servers. It read one cluster, and later two, blue and green.
 //     The traffic was then shifted, and green became the home cluster, which supplies the routes.
@@ -26,7 +26,8 @@ import (
 // Files whose Go types are not exported are checked by release_test.go in the packages that read them.
 const release04 = "testdata/0.4"
 
-// sample04 adds a time shortly after the files were written, at which their session, quota and cached response were still valid.
+// sample04 combines those files with a time shortly after they were written. At that time, their session, quota and cached response were
+// still valid.
 var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
 
 func TestRelease04IsServedWithoutASource(t *testing.T) {
@@ -39,10 +40,11 @@ func TestRelease04KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 	sample04.checkRebuiltFromManifests(t)
 }
 
+// The proxy and the VIP process must serve from the stored files alone.
 func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
 	const noExtraSettings = ""
-	const gossipKeyID = "be0166d0" // the key that is active in the stored files
+	const gossipKeyID = "be0166d0" // identifies the key for the messages between hosts that is active in the stored files
 	newHostWithVIP(t, release04, noExtraSettings).checkServesWithoutDaemon(t, gossipKeyID)
 }
 

@@ -53,7 +53,8 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(backend.Close)
-	// A long list makes the policies large, and the proxy stores large policies separately from their routes.
+	// A long list of consumer names makes the policies large. The proxy stores large policies separately from their routes, and this test must
+	// cover that case.
 	var consumers strings.Builder
 	for i := range 200 {
 		fmt.Fprintf(&consumers, "consumer-number-%d, ", i)
@@ -69,7 +70,7 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 		ingressWithPolicy("quota", "limits: [{requests: 1, per: month}]"))
 	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
 	g.Start()
-	g.Settle(t)
+	g.Settle(t) // waits until nginx serves the manifests
 	sendAndExpect := func(hostname string, status int) {
 		t.Helper()
 		finish := beginRequest(t, g, hostname)

@@ -2,7 +2,8 @@
 //
 // The samples in testdata were written by the released binaries, and must never be regenerated. Their keys and tokens protect nothing.
 //
-// testdata/first-release holds the state directory that release 0.1 wrote, and a directory of manifests. These objects are special:
+// A sample is a set of files that one release has left on a host. The sample testdata/first-release holds the state directory that release
+// 0.1 wrote, and a directory of manifests. These of its objects are special:
 //   - The Ingresses a-older and z-younger both define contested.test. The daemon saw a-older first, so a-older wins.
 //   - The Ingress "broken" was valid and served kept.test. Its manifest now names moved.test, but has an invalid annotation.
 //     The daemon must therefore go on using the stored last valid version.
@@ -36,7 +37,7 @@ import (
 
 const (
 	firstRelease = "testdata/first-release"
-	// sampleManifests is where the releases read their manifests.
+	// sampleManifests is the folder from which the earlier releases read their manifests when they wrote the samples.
 	sampleManifests = "/srv/sample/manifests"
 )
 
@@ -62,8 +63,8 @@ func TestStoredLastGoodVersionsAndAgesAreUsed(t *testing.T) {
 	h := newHost(t, firstRelease, "")
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
-	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
-	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")    // the winner of the conflict
+	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain") // the algorithm of the last good version
 	h.checkServesSample(t)
 }
 
@@ -119,6 +120,7 @@ func newHost(t *testing.T, sample, settings string) host {
 	lossGuardPath := h.statePath("lossguard.json") // contains the path of the manifests, which differs in the test
 	product.Must(t, os.WriteFile(lossGuardPath, bytes.ReplaceAll(read(t, lossGuardPath), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
 
+	// The samples' endpoints are a plain HTTP backend, and an HTTPS backend that requires a client certificate.
 	h.newBackend(t, "127.0.0.1:8080").Start()
 	secure := h.newBackend(t, "127.0.0.1:8443")
 	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS12}

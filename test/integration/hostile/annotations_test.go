@@ -21,7 +21,8 @@ import (
 // hostileValues returns mistyped, extreme and malicious values for annotations that expect a number, duration, size, keyword or list.
 func hostileValues() []string {
 	var sample []string
-	for i, s := range hostileStrings() { // a third is enough, because most are rejected by the annotation's parser
+	// hostileStrings look like the syntax of nginx, Lua, YAML and so on. A third of them is enough, because the parsers reject most.
+	for i, s := range hostileStrings() {
 		if i%3 == 0 {
 			sample = append(sample, s)
 		}
@@ -45,7 +46,8 @@ func prerequisiteAnnotations(name string) []string {
 	case strings.HasPrefix(name, "session-cookie-"), name == "affinity-mode":
 		return []string{"affinity", "cookie"}
 	case name == "proxy-ssl-ciphers":
-		// Leave out proxy-ssl-secret, so the ciphers stay unused. Each list that OpenSSL rejects would cost several runs of nginx -t.
+		// Leave out proxy-ssl-secret, so that the ciphers stay unused. Otherwise, each list that OpenSSL rejects would cost several runs of nginx
+		// -t.
 		return []string{"backend-protocol", "HTTPS"}
 	case strings.HasPrefix(name, "proxy-ssl-"):
 		return []string{"backend-protocol", "HTTPS", "proxy-ssl-secret", "peers"}
@@ -80,6 +82,7 @@ func prerequisiteAnnotations(name string) []string {
 // annotatedService returns a Service that points to the named backend. pairs are alternating annotation names and values.
 func (g *gateway) annotatedService(name, backend string, pairs ...string) string {
 	var entries []string
+	// serviceWithAnnotations expects entries of the form "name: value", and adds the prefix itself.
 	for i := 0; i+1 < len(pairs); i += 2 {
 		entries = append(entries, strings.TrimPrefix(pairs[i], annotations.ServicePrefix+"/")+": "+pairs[i+1])
 	}
@@ -120,23 +123,24 @@ type annotationCase struct {
 func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
 	var cases []annotationCase
-	// kind is "i" for Ingress annotations and "s" for Service annotations. It also prefixes the names of objects and files.
-	// render returns the manifests of one case. Its pairs are alternating annotation names and values, starting with the tested one.
+	// add creates the cases for a list of annotations, with one manifest file for each annotation. kind is "i" for Ingress annotations and "s"
+	// for Service annotations, and prefixes the names of objects and files. render returns the manifests of one case. Its pairs are
+	// alternating annotation names and values, starting with the tested annotation.
 	add := func(kind string, list []annotations.Annotation, render func(name, host string, pairs []string) string) {
 		for i, annotation := range list {
 			var b strings.Builder
-			for j, v := range hostileValues() {
-				if !utf8.ValidString(v) {
+			for j, value := range hostileValues() {
+				if !utf8.ValidString(value) {
 					continue // YAML cannot represent invalid UTF-8, although it can escape a NUL
 				}
-				testCase := annotationCase{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: annotation.Name, value: v}
+				testCase := annotationCase{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: annotation.Name, value: value}
 				testCase.host = testCase.object + ".test"
 				testCase.key = annotations.DefaultPrefix + "/" + annotation.Name
 				if kind == "s" {
 					testCase.key = annotations.ServicePrefix + "/" + annotation.Name
 				}
-				testCase.invalid = annotation.Parse(annotation.Trim(v), &annotations.Values{}) != nil
-				pairs := []string{testCase.key, v}
+				testCase.invalid = annotation.Parse(annotation.Trim(value), &annotations.Values{}) != nil
+				pairs := []string{testCase.key, value}
 				prerequisites := prerequisiteAnnotations(annotation.Name)
 				for k := 0; k+1 < len(prerequisites); k += 2 {
 					wouldReplaceTestedValue := strings.HasSuffix(testCase.key, prerequisites[k])
@@ -156,7 +160,8 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 			backend = "mute" // "good" speaks only plain HTTP, so use the Service that closes each connection at once
 		}
 		overridingIngress := ""
-		// Override the ciphers from a second Ingress, again to avoid runs of nginx -t. TestCiphersOfOneHost covers a rejected list.
+		// A second Ingress for the same host overrides the hostile ciphers, because each list that OpenSSL rejects would cost several runs of
+		// nginx -t. TestCiphersOfOneHost covers a rejected list.
 		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
 			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
 		}
@@ -173,13 +178,14 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 func TestHostileAnnotations(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g) // routes good.test to the backend "good", which must keep working throughout
+	// Create the Service "mute", and the Secrets "peers" and "users", which the prerequisite annotations refer to.
 	g.Write("mute.yaml", service("mute", startClosingServer(t))+tlsSecret(t, "peers", "peers.test"))
 	g.Write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
 	files, cases := buildAnnotationCases(g)
 	for name, text := range files {
 		g.Write(name, text)
 	}
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves all these manifests
 	g.expectGet("good.test", "/", "200 good")
 	conf := g.NginxConf()
 	directives, err := parseConf(conf)
@@ -192,6 +198,7 @@ func TestHostileAnnotations(t *testing.T) {
 	if found := findInjections(directives, "", hostileMarker); len(found) > 0 {
 		t.Errorf("not expected: %s", truncate(strings.Join(found, ", "), 2000))
 	}
+	// Each value that its parser rejects must be reported as a problem of that object and field.
 	var invalidFields []string
 	for _, testCase := range cases {
 		if testCase.invalid {
@@ -230,7 +237,8 @@ func TestHostileAnnotations(t *testing.T) {
 	// nginx may only be reloaded for the few settings that are part of nginx.conf: a profile (a route's backend protocol and buffers),
 	// an identity (the TLS settings for a backend), or a host's own TLS settings.
 	for reason, n := range status.Reloads {
-		if reason == "listener" && n == 1 && g.hasTLSPassthrough() { // the first use of ssl-passthrough changes the listener
+		// The first use of ssl-passthrough changes the HTTPS listener, which also needs one reload.
+		if reason == "listener" && n == 1 && g.hasTLSPassthrough() {
 			continue
 		}
 		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" && reason != "host-tls" {
@@ -280,7 +288,7 @@ func checkAnnotationResponse(t *testing.T, testCase annotationCase, response cli
 		if !strings.HasPrefix(testCase.annotation, "auth-") || len(response.header.Values("WWW-Authenticate")) != 1 {
 			t.Errorf("%s: %s", label, response)
 		}
-		response.header.Del("WWW-Authenticate")
+		response.header.Del("WWW-Authenticate") // it has been checked here, and the loop below would reject it
 	case http.StatusMovedPermanently, http.StatusFound:
 		if !strings.HasSuffix(testCase.annotation, "-redirect") && !strings.HasPrefix(testCase.annotation, "auth-signin") {
 			t.Errorf("%s: %s", label, response)

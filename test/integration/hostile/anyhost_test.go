@@ -22,19 +22,20 @@ func hostileHostHeaders() []string {
 // With a catch-all Ingress, each request either reaches the catch-all's backend or gets a 400.
 func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
-	// ingress(name, host, options...) returns a manifest, and the host "" makes it a catch-all. prefix(path, service) adds a route.
-	// g.service returns the manifests of a Service whose backend records the requests that it receives.
+	g := startGateway(t, "") // with no additional settings
+	// ingress(name, host, options...) returns a manifest, and the host "" makes it a catch-all. prefix(path, service) adds a route. g.service
+	// returns the manifests of a Service whose backend records the requests that it receives. The host sentinel.test serves the follow-up
+	// request that checkOutcome sends if a connection stays open.
 	g.Write("any.yaml", product.Class("edge")+
 		ingress("any", "", prefix("/", "any"), prefix("/safe", "safe"))+
 		ingress("force", "*.force.test", prefix("/", "safe"), annotated("force-ssl-redirect", "true"))+
 		g.service("any")+g.service("safe")+
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+g.service("sentinel"))
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves these manifests
 	for _, h := range hostileHostHeaders() {
 		t.Run("served/"+truncate(h, 20), func(t *testing.T) {
-			// In an outcome, the response is left of the arrow, and the requests that reached a backend are right of it. So either "any"
-			// responds with 200 and has received /x, or the status is 400 and no backend has received anything.
+			// Each entry of wants is an acceptable outcome, in the form "RESPONSE → REQUESTS THAT REACHED A BACKEND". So either the backend "any"
+			// receives /x and responds with 200, or the status is 400 and no backend receives anything.
 			g.checkOutcome(t, rawRequestCase{raw: rawGet("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
 		})
 	}
@@ -44,15 +45,16 @@ func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 		} {
 			response, err := g.sendRaw(raw, "GET")
 			if err != nil || response.status == 400 {
-				continue
+				continue // the gateway may also reject the request
 			}
-			host := response.echo.header("Host") // all Host values that the backend received
+			host := response.echo.header("Host") // the backend echoes the request, so these are all Host values that it has received
 			isOnePlainHost := len(host) == 1 && strings.Count(host[0], ":") <= 1 && host[0] != ""
 			if !isOnePlainHost {
 				t.Errorf("%q reached the backend with Host %q", raw, host)
 			}
 		}
 	})
+	// The catch-all must still serve x.test, and neither the daemon nor nginx may report errors.
 	g.assertStillHealthy(t, "x.test", "200 any")
 }
 
@@ -60,6 +62,7 @@ func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 // to the requested host.
 func TestForcedRedirect(t *testing.T) {
 	t.Parallel()
+	// With the second configuration, the gateway treats this test's client as a trusted proxy, and accepts its X-Forwarded-* headers.
 	for name, config := range map[string]string{
 		"untrusted": "", "trusting": "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n",
 	} {
@@ -68,20 +71,21 @@ func TestForcedRedirect(t *testing.T) {
 			g.Write("any.yaml", product.Class("edge")+
 				ingress("any", "", prefix("/", "any"), annotated("force-ssl-redirect", "true"))+g.service("any"))
 			g.Settle(g.t)
-			trusting := config != ""
-			for _, h := range hostileHostHeaders() {
-				t.Run(truncate(h, 20), func(t *testing.T) { checkRedirectsForHost(t, g, h, trusting) })
+			trustsProxy := config != ""
+			for _, hostHeader := range hostileHostHeaders() {
+				t.Run(truncate(hostHeader, 20), func(t *testing.T) { checkRedirectsForHost(t, g, hostHeader, trustsProxy) })
 			}
 		})
 	}
 }
 
-// checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect.
-func checkRedirectsForHost(t *testing.T, g *gateway, host string, trusting bool) {
+// checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect. The header "X:
+// y" is a placeholder for a request without any forwarding header.
+func checkRedirectsForHost(t *testing.T, g *gateway, host string, trustsProxy bool) {
 	t.Helper()
 	for _, extraHeader := range []string{"X: y", "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
 		"X-Forwarded-Proto: HTTP", "X-Forwarded-Proto: ftp", "X-Forwarded-Proto: http, https"} {
-		if strings.HasPrefix(extraHeader, "X-Forwarded-Proto") && trusting {
+		if strings.HasPrefix(extraHeader, "X-Forwarded-Proto") && trustsProxy {
 			continue // a trusted proxy is allowed to set the scheme
 		}
 		for _, target := range []string{"/x", "//evil.test/x", "/\\evil.test", "/?a=//evil.test", "/@evil.test"} {
@@ -117,7 +121,7 @@ func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 	default:
 		t.Fatalf("%q: got %s", truncate(raw, 200), response)
 	}
-	if list := g.backend("any").takeRequests(); len(list) > 0 {
-		t.Errorf("%q reached the backend: %q", truncate(raw, 200), truncate(fmt.Sprint(list[0].Head), 200))
+	if received := g.backend("any").takeRequests(); len(received) > 0 {
+		t.Errorf("%q reached the backend: %q", truncate(raw, 200), truncate(fmt.Sprint(received[0].Head), 200))
 	}
 }

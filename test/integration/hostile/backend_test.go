@@ -109,6 +109,7 @@ func (b *backend) recordViolation(format string, args ...any) {
 	b.violations = append(b.violations, fmt.Sprintf(format, args...))
 }
 
+// serve handles the requests of one connection. It responds to each request with that request as JSON.
 func (b *backend) serve(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	r := bufio.NewReaderSize(conn, 1<<20)
@@ -149,6 +150,7 @@ func (b *backend) tunnel(conn net.Conn, r *bufio.Reader, protocol string) {
 	}
 }
 
+// errFraming means that a request is so malformed that the backend cannot tell where it ends.
 var errFraming = errors.New("framing")
 
 // readRequest reads one request. After an error, the caller must close the connection.
@@ -202,7 +204,7 @@ func findAmbiguity(request receivedRequest) string {
 	case len(request.header("Host")) != 1:
 		return "not one Host"
 	case len(lengths)+len(codings) > 1:
-		return "framed twice"
+		return "framed twice" // more than one header says where the body ends
 	case len(codings) == 1 && codings[0] != "chunked":
 		return "an unknown transfer coding"
 	}

@@ -47,8 +47,8 @@ func (p *standaloneProxy) pushSingleRoute(address string) {
 // For example, "B\x00\x01\x00\x20\x00\x00x" has the key "x", and announces a value of 2 MiB.
 func TestHostileControl(t *testing.T) {
 	t.Parallel()
-	p := startProxy(t)
-	p.pushSingleRoute(startBackend(t, "echo").address)
+	p := startProxy(t)                                 // nginx without the daemon, so this test is the only client of the control socket
+	p.pushSingleRoute(startBackend(t, "echo").address) // p.get reports a response of this backend as "200 echo"
 	record := func(op luastate.Op, key, value string) []byte {
 		return luastate.AppendRecord(nil, luastate.Record{Op: op, Key: key, Value: []byte(value)})
 	}
@@ -66,6 +66,8 @@ func TestHostileControl(t *testing.T) {
 	put := func(header map[string]string, parts ...[]byte) (int, string, error) {
 		return p.callControl(http.MethodPut, "/v1/state", header, bytes.Join(parts, nil))
 	}
+	// Some cases use the keys "boot" and "body/x". They try to change data other than pointers: "boot" holds the ID of nginx's shared memory.
+	// The key "schema" announces the version of the data format, which must be 1.
 	for name, c := range map[string]struct {
 		header map[string]string
 		body   []byte
@@ -144,9 +146,9 @@ func TestRequestsAreServedDuringSlowRegexValidation(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		compileErrors, err := p.client.CheckRegexes(t.Context(), patterns)
-		for _, v := range compileErrors {
-			if v != "" && err == nil {
-				err = errors.New("an expensive but valid pattern was rejected: " + v)
+		for _, compileError := range compileErrors {
+			if compileError != "" && err == nil {
+				err = errors.New("an expensive but valid pattern was rejected: " + compileError)
 			}
 		}
 		done <- err

@@ -19,7 +19,7 @@ import (
 // that client first gets a 100, and then a 413 while it is sending.
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := startGateway(t, "") // with no additional settings
 	// The test site routes one.test to the backend "one" with the default body limit of 1 MiB, and redirects tls.test to HTTPS.
 	serveTestSite(t, g)
 	// The second argument of prefix names the Service. The Service "nobody" does not exist.
@@ -27,7 +27,7 @@ func TestExpectContinue(t *testing.T) {
 		ingress("small", "small.test", prefix("/", "one"), annotated("proxy-body-size", "1k"))+
 			ingress("stream", "stream.test", prefix("/", "one"), annotated("proxy-body-size", "1k", "proxy-request-buffering", "off"))+
 			ingress("gone", "gone.test", prefix("/", "nobody")))
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves these manifests
 	const chunks = "Transfer-Encoding: chunked\r\n"
 	length := func(n int) string { return fmt.Sprintf("Content-Length: %d\r\n", n) }
 	for _, c := range []struct {
@@ -55,6 +55,7 @@ func TestExpectContinue(t *testing.T) {
 			name: "chunks above the default limit", host: "one.test", framing: chunks,
 			body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413", // 20 chunks of 64 KiB
 		},
+		// Only the size of this chunk, about 256 MiB, and its first byte are sent.
 		{name: "one chunk above the limit, announced alone", host: "one.test", framing: chunks, body: "fffffff\r\nb", want: "100 413"},
 		// The body "GET " would corrupt the next request if the gateway did not discard it.
 		{name: "nobody's host", host: "nobody.test", framing: length(4), body: "GET ", want: "404"},
@@ -65,6 +66,7 @@ func TestExpectContinue(t *testing.T) {
 			name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200",
 			reachesBackend: true,
 		},
+		// Every request has an Expect header, so this case adds a second one.
 		{name: "two expectations", host: "one.test", framing: "Expect: 100-continue\r\n" + length(4), want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -93,7 +95,7 @@ func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	waitsForContinue := !strings.Contains(head, "HTTP/1.0") && strings.Contains(head, "100-continue")
 	if !waitsForContinue {
-		head += body
+		head += body // send the body together with the headers
 	}
 	if _, err := io.WriteString(conn, head); err != nil {
 		t.Fatal(err)
@@ -117,7 +119,8 @@ func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 		if res.Close {
 			return strings.Join(statuses, " ")
 		}
-		if waitsForContinue && len(statuses) == 1 { // a client may send the body even after a final status
+		// The final status came without a 100, so the body has not been sent. A client may still send it, and this one does.
+		if waitsForContinue && len(statuses) == 1 {
 			if _, err := io.WriteString(conn, body); err != nil {
 				return strings.Join(append(statuses, err.Error()), " ")
 			}

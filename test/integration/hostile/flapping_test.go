@@ -41,8 +41,8 @@ func TestFlappingPeers(t *testing.T) {
 	fastEjection := []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}
 	serviceManifest := serviceWithAnnotations("flapping", fastEjection, addresses...)
 	g.Write("site.yaml", product.Class("edge")+ingressManifest+serviceManifest)
-	g.Settle(g.t) // waits until the gateway serves these manifests
-	clients := g.startLoad("flapping.test")
+	g.Settle(g.t)                           // waits until the gateway serves these manifests
+	clients := g.startLoad("flapping.test") // sends requests in the background
 	clients.awaitResponses(50)
 
 	ctx, stopFlapping := context.WithCancel(t.Context())
@@ -50,6 +50,7 @@ func TestFlappingPeers(t *testing.T) {
 	var kills atomic.Int64
 	for i, endpoint := range endpoints[1:] { // all endpoints except the steady one
 		random := rand.New(rand.NewPCG(randomSeed, uint64(i)))
+		// Kill and restart the endpoint in turn, every 100 to 500 ms.
 		flaps.Go(func() {
 			defer endpoint.kill()
 			for alive := true; ; alive = !alive {
@@ -67,6 +68,7 @@ func TestFlappingPeers(t *testing.T) {
 			}
 		})
 	}
+	// metric reads one of the proxy's Prometheus metrics for the flapping Service.
 	metric := func(family string) float64 {
 		s, err := g.scrape()
 		product.Must(t, err)

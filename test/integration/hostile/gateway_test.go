@@ -17,6 +17,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds headgate, and runs the tests in a network namespace of their own.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // gateway is one running headgate with its proxy.
@@ -54,7 +55,8 @@ func (g *gateway) expectGet(host, target, want string) {
 	}
 }
 
-// sendRaw writes a raw request to a new connection, and reads one response.
+// sendRaw writes a raw request to a new connection, and reads one response. method is the request's method, which is needed to parse the
+// response.
 func (g *gateway) sendRaw(raw, method string) (clientResponse, error) {
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	if err != nil {

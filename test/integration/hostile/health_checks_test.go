@@ -105,27 +105,28 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	const endpointCount, concurrency, maxBytesPerCheck = 2000, 64, 16 << 10
 	g := startGateway(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", concurrency))
 	serveGoodSite(g) // good.test is an ordinary host, which must still work at the end.
-	g.Settle(g.t)
+	g.Settle(g.t)    // waits until nginx serves the manifests
 	files, goroutines := g.countOpenFiles(), g.countGoroutines()
-	peers := startEndpointFarm(t)
+	farm := startEndpointFarm(t)
 	// writeService routes many.test to a Service with health checks. It needs two EndpointSlices, because each holds at most 1,000 endpoints.
 	writeService := func(interval string) {
 		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+
 			serviceWithAnnotations("many", []string{"health-check: http", "health-check-interval: " + interval, "health-check-timeout: " + interval},
-				peers.addresses(0, endpointCount/2)...)+
-			product.Service{Name: "many", PortName: "web"}.Slice("many-2", peers.addresses(endpointCount/2, endpointCount/2)...))
+				farm.addresses(0, endpointCount/2)...)+
+			product.Service{Name: "many", PortName: "web"}.Slice("many-2", farm.addresses(endpointCount/2, endpointCount/2)...))
 	}
 
-	// While no endpoint responds, the checks reach the concurrency limit, and the remaining checks are delayed.
+	// The farm blocks all requests until release is called. So the checks reach the concurrency limit, and the remaining checks are delayed.
 	writeService("1m")
 	product.Until(g.t, "the pool is full and checks are late", func() bool {
 		h := g.Status(g.t).HealthChecks
 		return h.Running == concurrency && h.LateMs > 0
 	})
-	if peak := peers.release(); peak > concurrency {
+	if peak := farm.release(); peak > concurrency {
 		t.Errorf("%d checks at once, the pool has %d slots", peak, concurrency)
 	}
 
+	// Now the endpoints respond. Every tenth must be found unhealthy.
 	writeService("2s")
 	product.Until(g.t, "each peer has its verdict", func() bool {
 		h := g.Status(g.t).HealthChecks
@@ -139,6 +140,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	for range 50 { // A request to an unhealthy endpoint would get 500.
 		g.expectGet("many.test", "/", "200")
 	}
+	// Measure how much the daemon allocates during two rounds of checks.
 	checks := func() int64 { h := g.Status(g.t).HealthChecks; return int64(h.Succeeded + h.Failed) }
 	checksBefore, allocated := checks(), g.totalAllocatedBytes()
 	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= checksBefore+2*endpointCount })

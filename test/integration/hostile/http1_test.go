@@ -17,7 +17,8 @@ import (
 )
 
 // serveTestSite configures the hosts for the protocol tests. They cover prefix, exact and regex paths, a wildcard, and a redirect to
-// HTTPS. Any other hostname gets a 404. In prefix("/admin", "admin"), the second argument names the backend.
+// HTTPS. Any other hostname gets a 404. ingress(name, host, options...) returns a manifest. In an option such as prefix("/admin", "admin"),
+// the second argument names the backend, which g.service then creates.
 func serveTestSite(t *testing.T, g *gateway) {
 	t.Helper()
 	g.Write("site.yaml", product.Class("edge")+
@@ -32,7 +33,7 @@ func serveTestSite(t *testing.T, g *gateway) {
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+
 		g.service("one")+g.service("admin")+g.service("exact")+g.service("deep")+g.service("two")+g.service("wild")+
 		g.service("regex")+g.service("tls")+g.service("sentinel")+tlsSecret(t, "cert", "tls.test"))
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves these manifests
 }
 
 // rawRequestCase is a hostile HTTP/1 request with its acceptable outcomes.
@@ -54,6 +55,7 @@ func rawGet(target string, headers ...string) string {
 	return "GET " + target + " HTTP/1.1\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n"
 }
 
+// sentinelRequest is a harmless request with a known response. observeOutcome sends it after a hostile request on the same connection.
 const sentinelRequest = "GET /sentinel HTTP/1.1\r\nHost: sentinel.test\r\nConnection: close\r\n\r\n"
 
 // observeOutcome sends the case's request, and describes the result in the format of wants. If the connection stays open, it also
@@ -76,10 +78,10 @@ func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 
 	r := bufio.NewReader(conn)
 	var got []string
-	open := true
+	isOpen := true
 	for range max(1, testCase.responseCount) {
 		response, err := readResponse(r, testCase.method)
-		open = err == nil && !response.closesConnection
+		isOpen = err == nil && !response.closesConnection
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			got = append(got, "waits")
@@ -97,11 +99,11 @@ func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 				}
 			}
 		}
-		if !open {
+		if !isOpen {
 			break
 		}
 	}
-	if open {
+	if isOpen {
 		if _, err := io.WriteString(conn, sentinelRequest); err != nil {
 			got = append(got, "sentinel not sent: "+err.Error())
 		}
@@ -113,22 +115,23 @@ func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 			got = append(got, fmt.Sprintf("and then %q %v", truncate(string(rest), 200), err))
 		}
 	}
-	return strings.Join(got, ", ") + " → " + strings.Join(g.backendRequests(open), ", ")
+	return strings.Join(got, ", ") + " → " + strings.Join(g.backendRequests(isOpen), ", ")
 }
 
-// backendRequests returns the requests that the backends have received, each as "BACKEND TARGET". It omits the sentinel if one was sent.
+// backendRequests returns the requests that the backends have received, each as "BACKEND TARGET". If sentinelSent is set, it omits the one
+// sentinel request that observeOutcome has sent.
 func (g *gateway) backendRequests(sentinelSent bool) []string {
 	var list []string
 	for _, name := range []string{"one", "admin", "exact", "deep", "two", "wild", "regex", "tls", "any", "sentinel"} {
 		if g.backends[name] == nil {
 			continue
 		}
-		for _, s := range g.backends[name].takeRequests() {
-			if name == "sentinel" && sentinelSent && s.target() == "/sentinel" {
+		for _, request := range g.backends[name].takeRequests() {
+			if name == "sentinel" && sentinelSent && request.target() == "/sentinel" {
 				sentinelSent = false // Omit it only once, so that a duplicate shows up in the outcome.
 				continue
 			}
-			list = append(list, name+" "+shortenTarget(s.target()))
+			list = append(list, name+" "+shortenTarget(request.target()))
 		}
 	}
 	return list
@@ -140,7 +143,8 @@ func shortenTarget(target string) string { return truncate(target, 60) }
 // smugglingCases try to hide a request for /admin in the body of another request. CL is Content-Length, and TE is Transfer-Encoding.
 func smugglingCases() []rawRequestCase {
 	const head = "POST /x HTTP/1.1\r\nHost: one.test\r\n"
-	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
+	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n" // the hidden request
+	// body returns the last header, Content-Length, followed by the body s.
 	body := func(s string) string { return fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(s), s) }
 	const chunkedInner = "0\r\n\r\n" + inner // the end of a chunked body, followed by the hidden request
 	refused := []string{"400 → ", "501 → ", "closed → "}
@@ -424,7 +428,8 @@ func targetCases() []rawRequestCase {
 		newCase("many elements", strings.Repeat("/a", 3500), "200 one → one "+shortenTarget(strings.Repeat("/a", 3500))),
 		newCase("many dots", "/"+strings.Repeat("a/../", 1500)+"admin",
 			"200 admin → admin "+shortenTarget("/"+strings.Repeat("a/../", 1500)+"admin")),
-		// "." in a regular expression does not match a newline, as in nginx's rewrite directive.
+		// The Ingress for regex.test rewrites /api/v1/REST to /new/REST. As in nginx's rewrite directive, "." in a regular expression does not
+		// match a newline. So in the first case, REST ends before %0a.
 		{
 			name: "a regex and a line end", raw: rawGet("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"),
 			wants: []string{"200 regex → regex /new/a%0D"},
@@ -449,6 +454,7 @@ func targetCases() []rawRequestCase {
 			name: "a regex and bytes", raw: rawGet("/api/v1/%ff%fe", "Host: regex.test", "Connection: close"),
 			wants: []string{"200 regex → regex /new/%FF%FE"},
 		},
+		// The Ingress for query.test rewrites /q/REST to /find?what=REST. REST must be escaped, so that it cannot add query parameters.
 		{
 			name: "a capture in a query", raw: rawGet("/q/a%26b%3dc%20d%0dX:y", "Host: query.test", "Connection: close"),
 			wants: []string{"200 regex → regex /find?what=a%26b%3Dc%20d%0DX%3Ay"},
@@ -495,6 +501,7 @@ func headerCases() []rawRequestCase {
 	}
 }
 
+// upgradeCases ask for an upgrade to h2c, which is HTTP/2 without TLS, in various spellings.
 func upgradeCases() []rawRequestCase {
 	newCase := func(name, protocol, connection string, wants []string, more ...string) rawRequestCase {
 		lines := append([]string{"Host: one.test", "Connection: " + connection, "Upgrade: " + protocol}, more...)
@@ -517,23 +524,23 @@ func TestHTTP1(t *testing.T) {
 	g := startGateway(t, "") // with no additional settings
 	serveTestSite(t, g)
 	defer g.assertStillHealthy(t, "one.test", "200 one")
-	for group, probes := range map[string][]rawRequestCase{
+	for group, testCases := range map[string][]rawRequestCase{
 		"smuggling": smugglingCases(), "hosts": hostCases(), "targets": targetCases(), "headers": headerCases(), "upgrades": upgradeCases(),
 	} {
-		for _, testCase := range probes {
+		for _, testCase := range testCases {
 			t.Run(group+"/"+testCase.name, func(t *testing.T) { g.checkOutcome(t, testCase) })
 		}
 	}
 }
 
-// assertStillHealthy checks that the host is still served, that nginx was not restarted, and that neither the daemon nor a worker
-// reports errors.
+// assertStillHealthy checks that a GET for the host's "/" gets the response want, such as "200 one". It also checks that nginx was not
+// restarted, and that neither the daemon nor a worker reports errors.
 func (g *gateway) assertStillHealthy(t *testing.T, host, want string) {
 	t.Helper()
 	g.expectGet(host, "/", want)
 	s := g.Status(g.t)
 	if s.Proxy.Restarts != 0 || s.Error != "" || s.Failures != 0 {
-		t.Errorf("after it all: %+v", s)
+		t.Errorf("the status after the hostile requests reports a restart or an error: %+v", s)
 	}
 	for _, w := range s.Proxy.Workers {
 		if len(w.Errors) > 0 {

@@ -47,6 +47,7 @@ func http2Cases() []http2Case {
 	const reset = "reset → "
 	refused := []string{"400 → ", reset, "closed → "} // nothing follows the arrow, because no backend may receive a request
 	// A backend would see this text as a second request if the proxy translated the first one to HTTP/1.1 carelessly.
+
 	smuggled := "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
 	large := headerField{"x", strings.Repeat("x", 64<<10)}
 	return []http2Case{
@@ -249,9 +250,9 @@ func cookies(n int) []headerField {
 
 func TestHTTP2(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := startGateway(t, "") // with no additional settings
 	serveTestSite(t, g)
-	defer g.assertStillHealthy(t, "one.test", "200 one")
+	defer g.assertStillHealthy(t, "one.test", "200 one") // one.test must still be served, and no process may report errors
 	for _, testCase := range http2Cases() {
 		t.Run(testCase.name, func(t *testing.T) {
 			got := g.observeHTTP2Outcome(t, testCase)
@@ -275,15 +276,15 @@ type rawHTTP2Client struct {
 }
 
 func (g *gateway) dialHTTP2(sni string) (*rawHTTP2Client, error) {
-	raw, err := net.DialTimeout("tcp", g.HTTPS, product.WaitTimeout)
+	tcpConn, err := net.DialTimeout("tcp", g.HTTPS, product.WaitTimeout)
 	if err != nil {
 		return nil, err
 	}
-	_ = raw.SetDeadline(time.Now().Add(10 * time.Second))
-	// the certificate does not matter here
-	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}})
+	_ = tcpConn.SetDeadline(time.Now().Add(10 * time.Second))
+	// The test does not verify the gateway's certificate.
+	conn := tls.Client(tcpConn, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}})
 	if err := conn.Handshake(); err != nil {
-		_ = raw.Close()
+		_ = tcpConn.Close()
 		return nil, err
 	}
 	c := &rawHTTP2Client{conn: conn, framer: http2.NewFramer(conn, conn)}
@@ -359,6 +360,7 @@ func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 		case *http2.GoAwayFrame:
 			return response, io.EOF
 		case *http2.RSTStreamFrame:
+			// A reset counts only if it comes before the response's status.
 			if frame.StreamID == id && response.status == 0 {
 				return response, errReset
 			}
@@ -369,9 +371,9 @@ func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 		case *http2.DataFrame:
 			body.Write(frame.Data())
 		}
-		h := frame.Header()
-		canEndStream := h.Type == http2.FrameHeaders || h.Type == http2.FrameData // both use the same bit for END_STREAM
-		if h.StreamID == id && h.Flags.Has(http2.FlagDataEndStream) && canEndStream {
+		header := frame.Header()
+		canEndStream := header.Type == http2.FrameHeaders || header.Type == http2.FrameData // both use the same bit for END_STREAM
+		if header.StreamID == id && header.Flags.Has(http2.FlagDataEndStream) && canEndStream {
 			if bytes.HasPrefix(body.Bytes(), []byte(`{"backend"`)) {
 				return response, json.Unmarshal(body.Bytes(), &response.echo)
 			}
@@ -398,7 +400,8 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	}
 	defer func() { _ = c.conn.Close() }()
 	const caseStream, sentinelStream = 1, 3 // a client's stream IDs are odd
-	// backendRequests lists the requests that reached a backend. Its argument says whether to leave out the sentinel request (see below).
+	// backendRequests lists the requests that have reached a backend. Further down, this function sends a harmless second request, the
+	// sentinel. The argument of backendRequests says whether the sentinel has been sent, and so must be left out of the list.
 	const noSentinel = false
 	if err := c.writeRequest(caseStream, testCase); err != nil {
 		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
@@ -413,7 +416,7 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	case err != nil:
 		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
 	}
-	// If the connection is still open, a harmless second request (the sentinel) must get its own response.
+	// If the connection is still open, the sentinel must get its own response.
 	sentinel := http2Case{fields: requestFields("GET", "sentinel.test", "/sentinel")}
 	err = c.writeRequest(sentinelStream, sentinel)
 	if err == nil {
@@ -430,7 +433,8 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 // clients.
 func testFrameFloods(t *testing.T, g *gateway) {
 	// Each function sends one step of a flood, and is called with the stream IDs 1, 3, 5 and so on. "empty data" and "continuations" open
-	// stream 1 in their first step. They then send empty frames on it, whose flag (false) says that the body or the headers go on.
+	// stream 1 in their first step, and then send empty frames on it. The argument false leaves END_STREAM or END_HEADERS unset, so the body
+	// or the headers never end.
 	for name, flood := range map[string]func(*rawHTTP2Client, uint32) error{
 		"rapid reset": func(c *rawHTTP2Client, id uint32) error {
 			if err := c.writeHeaders(id, requestFields("GET", "one.test", "/x"), true); err != nil {
@@ -473,7 +477,7 @@ func testFrameFloods(t *testing.T, g *gateway) {
 			g.expectGet("one.test", "/", "200 one")
 			if name == "rapid reset" { // nginx records a request that the client has canceled with the status 499
 				product.Until(g.t, "the streams are counted", func() bool {
-					s, err := g.scrape()
+					s, err := g.scrape() // reads the Prometheus metrics
 					return err == nil && s.sum("headgate_proxy_requests_total", `host="one.test"`, `status="499"`) > 0
 				})
 			}

@@ -24,16 +24,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// headgate turns Kubernetes objects into a routing model. From the model it renders nginx.conf, and it pushes routes and endpoints to nginx
+// as JSON. The tests in this file check that users' strings remain plain data on that whole path.
+
 // hostileMarker occurs in every hostile string, so that tests can search for leaks of these strings.
 const hostileMarker = "evil"
 
 // hostileStrings returns strings that look like syntax of YAML, JSON, nginx, Lua, PCRE, HTTP, the shell or file paths.
-// headgate turns Kubernetes objects into a routing model. From the model it renders nginx.conf, and it pushes routes and endpoints to
-// nginx as JSON. The tests in this file check that users' strings remain plain data on that whole path.
-//
-// Responses are written as the status and the name of the backend, such as "200 echo". ingress(name, host, parts...) returns a
-// manifest, in which a part such as prefix("/", "good") routes a path to a Service. serveGoodSite sets up the Service "good" and the
-// host good.test. checkConf fails if nginx.conf does not parse, has a forbidden directive, or contains the marker.
 func hostileStrings() []string {
 	return []string{
 		"evil; } server { listen 1; location / { return 200 evil; } } #",
@@ -68,6 +65,7 @@ func hostileModel(s string) *model.Model {
 	}
 	closed := route(model.PathExact, "/closed")
 	closed.Unavailable = s // the reason why this route returns 503
+	// Use s as the key of the host. A key of the form NAME/LISTENER belongs to a host of a Gateway listener.
 	key := model.ParseHostKey(s)
 	if key.Listener == "" {
 		key.Name = model.HostName(s) // keep a trailing slash, which ParseHostKey would remove
@@ -141,6 +139,7 @@ func TestNoStringOfTheModelInTheConfiguration(t *testing.T) {
 	harmless := renderWithTestListener(t, hostileModel("x"), nginxLayout)
 	for _, s := range hostileStrings() {
 		text := renderWithTestListener(t, hostileModel(s), nginxLayout)
+		// checkConf fails if nginx.conf does not parse, has a forbidden directive, or contains the marker.
 		if err := checkConf(text, hostileMarker); err != nil {
 			t.Fatalf("%q: %v", truncate(s, 80), err)
 		}
@@ -174,7 +173,7 @@ func checkPushedState(tb testing.TB, s string) {
 			tb.Errorf("%q: %v", truncate(s, 80), err)
 			continue
 		}
-		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the Key has the name
+		if len(host.Rules) > 0 { // the hosts of Gateway listeners share their JSON bodies, so only the Key has the name
 			host.Name = strings.TrimPrefix(o.Key, "host/")
 		}
 		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.
@@ -193,6 +192,7 @@ func checkPushedState(tb testing.TB, s string) {
 			tb.Errorf("%q: %d exact paths, want 2", truncate(s, 80), exact)
 		}
 	}
+	// Redacted returns the content of the file state.json: the whole state, without secrets.
 	if !json.Valid(luastate.Redacted(state)) {
 		tb.Errorf("%q: state.json is not JSON", truncate(s, 80))
 	}
@@ -213,8 +213,8 @@ func FuzzModelStrings(f *testing.F) {
 	})
 }
 
-// Paths and user names of the Layout do appear in nginx.conf, so Render must reject syntax characters in them. It must also reject an
-// invalid listener scheme, the only string of the model that it has to refuse.
+// Paths and user names of the Layout do appear in nginx.conf, so Render must reject syntax characters in them. It must also reject a
+// listener with an invalid scheme. That scheme is the only string of the model for which Render returns an error.
 func TestLayoutRefusesSyntax(t *testing.T) {
 	dir := product.PublicDir(t)
 	good, _ := testLayout(t, dir)
@@ -295,8 +295,8 @@ func (p *standaloneProxy) push(m *model.Model) {
 	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
-	// The proxy stores JSON bodies by their hash, and a pointer from each object's key to such a hash. plan.Changes computes the
-	// difference from that content. It also takes the length of each body, for which a dummy value is enough here.
+	// The proxy stores JSON bodies by their hash, and a pointer from each object's key to such a hash. plan.Changes compares those bodies and
+	// pointers with the new model. It also takes the length of each body, for which a dummy value is enough here.
 	lengthByHash := map[string]int{}
 	for _, b := range keys.Bodies {
 		lengthByHash[b] = 1
@@ -340,7 +340,7 @@ func isRequestable(path string) bool {
 func TestHostilePathsAreLiteral(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
-	b := startBackend(t, "echo")
+	b := startBackend(t, "echo") // p.get reports a response of this backend as "200 echo"
 	upstream := &model.Upstream{
 		ID: "default/evil;\"\\n/80", Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}},
 	}
@@ -374,12 +374,14 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		if !isRequestable(path) {
 			continue
 		}
-		// This also works for the regex routes, because QuoteMeta keeps invalid UTF-8, and PCRE matches bytes (ignoring case).
+		// The path must match its route on each host. That holds for the regex routes too, because QuoteMeta keeps invalid UTF-8, and PCRE
+		// matches bytes (ignoring case).
 		for kind, host := range hostByPathType {
 			want := "200 echo"
 			if got := p.get(host, percentEncode(path)); got != want {
 				t.Errorf("%s %q: got %s, want %s", kind, truncate(path, 80), got, want)
 			}
+			// With an extra "x", the path must not match an exact or regex route, unless that longer path is itself a hostile string.
 			other := path + "x"
 			otherHasRoute := slices.Contains(all, s+"x")
 			if kind != model.PathPrefix && !otherHasRoute {
@@ -416,6 +418,7 @@ func TestHostileNamesAreKeys(t *testing.T) {
 			Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}},
 		}
 		m.Upstreams = m.Upstreams.With(upstream)
+		// Each hostile upstream serves two hosts: one with a harmless name, and one that is named like the hostile string.
 		good := model.HostName(fmt.Sprintf("h%d.test", i))
 		for _, name := range []model.HostName{good, model.HostName(s)} {
 			m.Hosts = append(m.Hosts, &model.Host{Name: name, Routes: []*model.Route{{
@@ -448,7 +451,7 @@ func TestHostileNamesAreKeys(t *testing.T) {
 func TestHostileManifests(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	serveGoodSite(g)
+	serveGoodSite(g) // sets up the Service "good", and routes good.test to it; "200 good" is a response of that backend
 	conf := filepath.Join(g.Dir, "run", "nginx.conf")
 	before, err := os.ReadFile(conf)
 	product.Must(t, err)
@@ -458,7 +461,8 @@ func TestHostileManifests(t *testing.T) {
 		if !isValidText(s) {
 			continue // YAML cannot represent this string
 		}
-		// The first letter of each name says where the string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
+		// ingress(name, host, parts...) returns a manifest, in which a part such as prefix("/", "good") routes a path to a Service. The first
+		// letter of each name says where the hostile string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
 		// annotation, a other annotations.
 		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"),
 			prefix("/good", "good")))
@@ -484,6 +488,7 @@ func TestHostileManifests(t *testing.T) {
 		// Finally, use the string as the name of an Ingress, and as the name and content of a Secret.
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
 		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
+		// If a client can request the hostile path, expect both the Exact route and a path below the Prefix route of the Ingress "p".
 		path := "/" + s
 		hasControlCharacter := strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f })
 		if isRequestable(path) && !hasControlCharacter {
@@ -502,7 +507,8 @@ func TestHostileManifests(t *testing.T) {
 		host, target, _ := strings.Cut(s, " ")
 		g.expectGet(host, target, "200 good")
 		g.expectGet(host, "/good", "200 good")
-		// Appending an "x" (%78) still matches the Prefix path, but not the Exact path.
+		// Append an "x" (%78) to the target. A target that ends in "/x" lies below the Prefix path, and still matches. Any other target is the
+		// Exact path, and must stop matching.
 		if strings.HasSuffix(target, "/x") {
 			g.expectGet(host, target+"%78", "200 good")
 		} else {
@@ -537,6 +543,7 @@ func TestHostileManifests(t *testing.T) {
 	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
+// isValidText reports whether s is valid UTF-8 without a NUL byte.
 func isValidText(s string) bool {
 	return strings.ToValidUTF8(s, "") == s && !strings.ContainsRune(s, 0)
 }

@@ -17,8 +17,8 @@ import (
 // whose host good.test must stay available.
 type badInput struct {
 	name, file, text string
-	// problemOrigin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem must contain all words. If origin is
-	// empty, problems are not checked.
+	// problemOrigin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem's text must contain each of the
+	// strings in words. If problemOrigin is empty, problems are not checked.
 	problemOrigin string
 	words         []string
 	// serves lists further expected responses, each as "HOST PATH → STATUS BACKEND".
@@ -28,10 +28,11 @@ type badInput struct {
 	refusedHost string
 }
 
-// goodIngress is a good Ingress that shares a file with a bad object. ingress takes a name, a host and further parts, such as
-// prefix(path, Service).
+// goodIngress returns a valid Ingress, which many cases put into the same file as their bad object. The helper ingress takes a name, a host
+// and further parts, such as prefix(path, Service).
 func goodIngress() string { return ingress("beside", "beside.test", prefix("/", "good")) }
 
+// goodIngressServed is the entry of badInput.serves which says that goodIngress is served.
 const goodIngressServed = "beside.test / → 200 good"
 
 func objectYAML(kind, apiVersion, metadata, rest string) string {
@@ -42,6 +43,7 @@ func badInputs() []badInput {
 	ingressYAML := func(metadata, rest string) string {
 		return objectYAML("Ingress", "networking.k8s.io/v1", metadata, rest)
 	}
+	// rule returns the spec of an Ingress that routes the host and path to the Service "good". Both are pasted in as raw YAML.
 	rule := func(host, path string) string {
 		return "spec: {ingressClassName: edge, rules: [{host: " + host + ", http: {paths: [{path: " + path +
 			", pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}\n"
@@ -79,6 +81,7 @@ func badInputs() []badInput {
 			serves: []string{goodIngressServed},
 		},
 		{
+			// The kind is in lower case, and the problem must suggest the right spelling.
 			name: "a misspelt kind", file: "x.yaml",
 			text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), problemOrigin: "x.yaml:",
 			words: []string{"kind: Ingress"}, serves: []string{goodIngressServed},
@@ -268,7 +271,7 @@ func billionLaughs() string {
 // serveGoodSite routes good.test to the backend "good". Tests use it to check that bad input does not affect other hosts.
 func serveGoodSite(g *gateway) {
 	g.Write("good.yaml", product.Class("edge")+ingress("good", "good.test", prefix("/", "good"))+g.service("good"))
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves the manifests
 }
 
 func TestBadInput(t *testing.T) {
@@ -277,6 +280,7 @@ func TestBadInput(t *testing.T) {
 	serveGoodSite(g)
 	for _, c := range badInputs() {
 		t.Run(c.name, func(t *testing.T) {
+			// The gateway's methods report failures to g.t, so point it to this subtest.
 			outer := g.t
 			g.t = t
 			defer func() { g.t = outer }()
@@ -322,9 +326,11 @@ func TestLastGoodVersionIsServed(t *testing.T) {
 	g.Write("shop.yaml", shop+"---\napiVersion: v1\nkind: [\n")
 	g.Settle(g.t)
 	g.awaitProblem("shop.yaml:", "not YAML", "still served")
+	// The file cannot be parsed, so both of its previous Ingresses are still served. "200 good" is the status and the backend's name.
 	g.expectGet("shop.test", "/", "200 good")
 	g.expectGet("cart.test", "/", "200 good")
 
+	// Only "cart" is invalid, because its path lacks a slash. It keeps its last good version, and the Ingress "new" is applied.
 	g.Write("shop.yaml", shop+ingress("cart", "cart.test", prefix("no-slash", "good"))+ingress("new", "new.test", prefix("/", "good")))
 	g.Settle(g.t)
 	g.awaitProblem("shop.yaml:", "cart", "paths[0].path", "still served")
@@ -364,6 +370,7 @@ func TestOddFiles(t *testing.T) {
 		os.Symlink("/dev/zero", inManifestDir("zero.yaml")),
 		os.Symlink("/etc/passwd", inManifestDir("passwd.yaml")),
 		os.Symlink("/proc/self/environ", inManifestDir("environ.yaml")),
+		// These three files hold invalid YAML, and have unusual names.
 		os.WriteFile(inManifestDir("backup.yaml~"), []byte("}{"), 0o600),
 		os.WriteFile(inManifestDir(".hidden.yaml"), []byte("}{"), 0o600),
 		os.WriteFile(inManifestDir("a;b $x\n'\".yaml"), []byte("}{"), 0o600),
@@ -378,6 +385,7 @@ func TestOddFiles(t *testing.T) {
 		g.awaitProblem(name + ".yaml")
 	}
 	for _, p := range g.Status(g.t).Problems {
+		// These texts would come from /etc/passwd and from the process's environment.
 		if strings.Contains(p.Message, "root:") || strings.Contains(p.Message, "PATH=") {
 			t.Errorf("a problem quotes what it must not read: %+v", p)
 		}
@@ -437,6 +445,7 @@ func TestLargeObjects(t *testing.T) {
 			tlsSecret(t, "small", "beside.test"))
 		g.Settle(g.t)
 		g.expectGet("big.test", "/", "200 good")
+		// The host must be served over HTTPS too.
 		got := g.observeHTTP2Outcome(t, http2Case{fields: requestFields("GET", "big.test", "/"), sni: "big.test"})
 		if !strings.HasPrefix(got, "200 good") {
 			t.Errorf("https: %s", got)
@@ -492,6 +501,7 @@ func TestLargeObjects(t *testing.T) {
 	})
 	g.t = t
 	g.assertStillHealthy(t, "good.test", "200 good")
+	// nginx's shared memory may have grown for the large objects, which takes a reload, but at most once.
 	if n := g.Status(g.t).Reloads[string(plan.Resize)]; n > 1 {
 		t.Errorf("%d reloads for more memory", n)
 	}

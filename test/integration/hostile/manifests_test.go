@@ -15,6 +15,7 @@ type ingressPath struct {
 	pathType, value, service string
 }
 
+// prefix, exact and implementationSpecific return a path of that pathType, which leads to port 80 of the Service.
 func prefix(value, service string) ingressPath { return ingressPath{"Prefix", value, service} }
 func exact(value, service string) ingressPath  { return ingressPath{"Exact", value, service} }
 func implementationSpecific(value, service string) ingressPath {
@@ -36,6 +37,7 @@ func annotated(pairs ...string) ingressExtra {
 	return extra
 }
 
+// withTLS adds a TLS section, which serves the hosts with the certificate in the Secret.
 func withTLS(secret string, hosts ...string) ingressExtra {
 	var quoted []string
 	for _, h := range hosts {
@@ -102,11 +104,12 @@ func quote(s string) string {
 	return b.String()
 }
 
-// service returns a Service and an EndpointSlice that point to the test backend of the same name.
+// service returns a Service and an EndpointSlice that point to the test backend of the same name. It starts that backend if needed.
 func (g *gateway) service(name string) string {
 	return service(name, g.backend(name).address)
 }
 
+// service returns a Service and an EndpointSlice with the given endpoints, each written as "address:port".
 func service(name string, addresses ...string) string {
 	return serviceWithAnnotations(name, nil, addresses...)
 }

@@ -91,8 +91,8 @@ func builderOptions() compose.Options {
 	}
 }
 
-// FuzzObjects builds the routing model from arbitrary objects. The model must be valid, every reported problem must have a message,
-// and nginx.conf must be the same as without any objects, because routes reach nginx as data in shared memory and not as directives.
+// FuzzObjects builds the routing model from arbitrary objects. The model must be valid, and every reported problem must have a message.
+// nginx.conf must be the same as without any objects, because routes reach nginx as data in shared memory and not as directives.
 func FuzzObjects(f *testing.F) {
 	// A complete site, whose Ingress has an invalid regular expression and whose Secret has no valid certificate.
 	f.Add(
@@ -115,8 +115,9 @@ func FuzzObjects(f *testing.F) {
 	f.Add(
 		[]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],` +
 			`"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
-	nginxLayout, _ := testLayout(f, f.TempDir())
-	// Always render the optional parts of nginx.conf that a valid Service may enable, so that they cause no difference.
+	nginxLayout, _ := testLayout(f, f.TempDir()) // the paths and modules of the installed nginx
+	// A valid Service may enable two optional parts of nginx.conf: the Lua hook for the log phase, and the locations for concurrency limits.
+	// Always render both, so that they cause no difference.
 	nginxLayout.KeepLogPhase = true
 	nginxLayout.KeepLimited = true
 	emptyModel := compose.New(builderOptions()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model
@@ -129,7 +130,8 @@ func FuzzObjects(f *testing.F) {
 		s := o.toSnapshot()
 		builder := compose.New(builderOptions())
 		result := builder.Build(s, time.Unix(1e9, 0))
-		// In production, nginx validates regular expressions for the builder. Pretend that it has rejected every second one.
+		// In production, nginx validates the regular expressions that the first build has found, and a second build uses the verdicts. Pretend
+		// that nginx has rejected every second regular expression.
 		regexErrors := map[string]string{}
 		for i, pattern := range result.UnvalidatedRegexes {
 			if i%2 == 0 {
@@ -149,11 +151,11 @@ func FuzzObjects(f *testing.F) {
 		if diff := cmp.Diff(confWithoutObjects, renderNginxConf(t, result.Model, nginxLayout)); diff != "" {
 			t.Errorf("the objects change the configuration:\n%s", diff)
 		}
-		// The state that is pushed to nginx consists of JSON bodies, whose keys (pointers) must not contain whitespace.
+		// The state that is pushed to nginx consists of objects with a key and a JSON body. A key must not contain a space or a newline.
 		state := luastate.NewEncoder().Encode(result.Model)
 		for _, object := range state.Objects() {
 			if strings.ContainsAny(object.Key, " \n") {
-				t.Errorf("pointer %q cannot be listed", object.Key)
+				t.Errorf("the key %q contains a space or a newline", object.Key)
 			}
 			// An object with Keep has no body. It tells nginx to keep its current value.
 			if !object.Keep && !json.Valid(object.Body) {
@@ -199,9 +201,9 @@ func checkModel(t *testing.T, m *model.Model) {
 			if path == "" || lacksLeadingSlash {
 				t.Errorf("host %q has path %q", h.Name, path)
 			}
-			for _, back := range r.Backends {
-				if !upstreams[back.Upstream] {
-					t.Errorf("host %q refers to upstream %q, which is not there", h.Name, back.Upstream)
+			for _, backend := range r.Backends {
+				if !upstreams[backend.Upstream] {
+					t.Errorf("host %q refers to upstream %q, which is not there", h.Name, backend.Upstream)
 				}
 			}
 		}

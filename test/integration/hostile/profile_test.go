@@ -13,7 +13,8 @@ import (
 
 // profileModel returns a routing model with three profiles: HTTPS, GRPCS and FastCGI. A profile is a set of backend settings that is
 // written to nginx.conf, so it is the one place where users' strings can reach that file.
-// change puts a hostile string into the TLS settings (Identity) or the FastCGI settings, bypassing all validation.
+// change may modify the TLS settings (Identity) or the FastCGI settings. The tests use it to put a hostile string there, bypassing all
+// validation.
 func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 	identity := &model.Identity{
 		ID: "0123456789ab", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("ca"), Verify: true, Name: "peer.test",
@@ -75,16 +76,16 @@ func removeArgument(list []directive, directives []string, s string) {
 // checkProfiles puts s into each injection point, and checks that it appears in nginx.conf only where it is allowed.
 func checkProfiles(tb testing.TB, nginxLayout nginxconf.Layout, s string) {
 	tb.Helper()
-	for name, place := range injectionPoints(s) {
-		text := renderWithTestListener(tb, profileModel(place.change), nginxLayout)
+	for name, point := range injectionPoints(s) {
+		text := renderWithTestListener(tb, profileModel(point.change), nginxLayout)
 		list, err := parseConf(text)
 		if err != nil {
 			tb.Errorf("%s %q: %v", name, truncate(s, 80), err)
 			continue
 		}
-		removeArgument(list, place.directives, s)
-		// findInjections reports unexpected directives, and arguments that still contain s. Only a string with hostileMarker ("evil") is
-		// distinctive enough for that search.
+		removeArgument(list, point.directives, s)
+		// findInjections reports unexpected directives, and arguments that still contain s. A harmless part of nginx.conf could contain an
+		// arbitrary s by chance, so the result counts only if s includes hostileMarker ("evil").
 		const topLevel = ""
 		found := findInjections(list, topLevel, s)
 		if len(found) > 0 && strings.Contains(s, hostileMarker) {
@@ -96,11 +97,12 @@ func checkProfiles(tb testing.TB, nginxLayout nginxconf.Layout, s string) {
 // The renderer must not rely on earlier validation. It omits a profile with an invalid name, cipher list or parameter, and writes a
 // valid value only as an argument of its directive.
 func TestHostileProfiles(t *testing.T) {
-	nginxLayout, _ := testLayout(t, product.PublicDir(t))
+	nginxLayout, _ := testLayout(t, product.PublicDir(t)) // the paths and modules of the installed nginx
 	nginxLayout.TLSDir = "/run/headgate/tls"
 	for _, s := range hostileStrings() {
 		checkProfiles(t, nginxLayout, s)
 	}
+	// countWrittenProfiles returns how many of the model's three profiles are in nginx.conf. The renderer must list the others as refused.
 	countWrittenProfiles := func(m *model.Model) int {
 		m.Settings = testProxySettings()
 		c, err := nginxconf.Render(m, nginxLayout)
@@ -124,6 +126,7 @@ func TestHostileProfiles(t *testing.T) {
 			t.Errorf("%s: %d profiles are written, want %d", name, got, want)
 		}
 	}
+	// A FastCGI parameter's value may contain quotes, semicolons, braces and backslashes, so its profile must still be written.
 	if got := countWrittenProfiles(profileModel(injectionPoints(`evil"; } # \`)["value"].change)); got != 3 {
 		t.Errorf("a value of odd but harmless bytes: %d profiles are written", got)
 	}

@@ -38,6 +38,7 @@ func (f trafficFuzzer) randomBytes(maxLength int) string {
 	return string(b)
 }
 
+// number returns a value for Content-Length, which is often out of range or malformed. The last choice is the Arabic-Indic digit four.
 func (f trafficFuzzer) number() string {
 	return f.pick("0", "1", "4", "00000000004", "1000", "65536", "1048577", "2147483648", "9223372036854775807", "9223372036854775808",
 		"18446744073709551616", "-1", "+1", "0x10", " 4", "4 ", "4;x=y", "4\t", "", "1e3", "4,4", "٤")
@@ -120,6 +121,7 @@ func (f trafficFuzzer) request() string {
 		b.WriteString(f.header())
 	}
 	text := b.String() + f.pick("\r\n", "\r\n", "\r\n", "\r\n", "\n", "")
+	// A quarter of the requests get a chunked body, and a quarter get random bytes. The others have no body.
 	switch f.IntN(4) {
 	case 0:
 		return text + f.chunkedBody()
@@ -192,6 +194,7 @@ func startFuzzingBackend(t *testing.T, runSeed uint64) string {
 	return listener.Addr().String()
 }
 
+// serve sends random responses on one connection of the fuzzing backend.
 func (f trafficFuzzer) serve(conn net.Conn) {
 	r := bufio.NewReader(conn)
 	for {
@@ -207,6 +210,7 @@ func (f trafficFuzzer) serve(conn net.Conn) {
 		if _, err := io.WriteString(conn, f.response()); err != nil {
 			return
 		}
+		// Half-close the connection (0), close it (1), or keep it open for another request (2 and 3).
 		switch f.IntN(4) {
 		case 0:
 			_ = conn.(*net.TCPConn).CloseWrite()
@@ -215,6 +219,7 @@ func (f trafficFuzzer) serve(conn net.Conn) {
 		case 1:
 			return
 		}
+		// Drop the rest of the request, of which only the first line was read above.
 		for r.Buffered() > 0 {
 			_, _ = r.Discard(r.Buffered())
 		}
@@ -228,21 +233,21 @@ func (f trafficFuzzer) runClientConnection(g *gateway) error {
 	if secure {
 		address = g.HTTPS
 	}
-	raw, err := net.DialTimeout("tcp", address, product.WaitTimeout)
+	tcpConn, err := net.DialTimeout("tcp", address, product.WaitTimeout)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = raw.Close() }()
-	_ = raw.SetDeadline(time.Now().Add(300 * time.Millisecond))
-	conn := raw
+	defer func() { _ = tcpConn.Close() }()
+	_ = tcpConn.SetDeadline(time.Now().Add(300 * time.Millisecond))
+	conn := tcpConn
 	protocol := ""
 	if secure {
 		if f.oneIn(8) {
-			_, _ = io.WriteString(raw, "\x16\x03\x01"+f.randomBytes(600)) // a TLS record header, followed by noise
+			_, _ = io.WriteString(tcpConn, "\x16\x03\x01"+f.randomBytes(600)) // a TLS record header, followed by noise
 			return nil
 		}
-		// the certificate does not matter here
-		client := tls.Client(raw, &tls.Config{
+		// The test does not verify the gateway's certificate.
+		client := tls.Client(tcpConn, &tls.Config{
 			InsecureSkipVerify: true, ServerName: f.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{f.pick("h2", "http/1.1")},
 		})
 		if client.Handshake() != nil {
@@ -250,7 +255,7 @@ func (f trafficFuzzer) runClientConnection(g *gateway) error {
 		}
 		conn, protocol = client, client.ConnectionState().NegotiatedProtocol
 	}
-	go func() { _, _ = io.Copy(io.Discard, conn) }()
+	go func() { _, _ = io.Copy(io.Discard, conn) }() // ignore all responses
 	if protocol == "h2" {
 		f.sendHTTP2Frames(conn)
 		return nil
@@ -268,10 +273,10 @@ func (f trafficFuzzer) runClientConnection(g *gateway) error {
 		text = text[n:]
 	}
 	// End with a half-close, a TCP reset, or a normal close.
-	switch tcp := raw.(*net.TCPConn); f.IntN(3) {
+	switch tcp := tcpConn.(*net.TCPConn); f.IntN(3) {
 	case 0:
 		_ = tcp.CloseWrite()
-		_, _ = io.Copy(io.Discard, raw)
+		_, _ = io.Copy(io.Discard, tcpConn)
 	case 1:
 		_ = tcp.SetLinger(0)
 	}
@@ -286,7 +291,7 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 	if _, err := io.WriteString(conn, http2.ClientPreface); err != nil {
 		return
 	}
-	id := uint32(1)
+	streamID := uint32(1)
 	for range 2 + f.IntN(40) {
 		var err error
 		switch f.IntN(9) {
@@ -297,13 +302,13 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 			headerName := f.pick("x", "content-length", "te", "cookie", "upgrade", "expect", f.randomBytes(10))
 			headerValue := f.pick("100-continue", f.number(), f.randomBytes(100))
 			endStream := f.oneIn(2)
-			err = c.writeHeaders(id, requestFields(method, authority, target, headerField{headerName, headerValue}), endStream)
+			err = c.writeHeaders(streamID, requestFields(method, authority, target, headerField{headerName, headerValue}), endStream)
 		case 3:
-			err = c.framer.WriteData(id, f.oneIn(2), []byte(f.randomBytes(2000)))
+			err = c.framer.WriteData(streamID, f.oneIn(2), []byte(f.randomBytes(2000)))
 		case 4:
-			err = c.framer.WriteRSTStream(id, http2.ErrCode(f.IntN(20)))
+			err = c.framer.WriteRSTStream(streamID, http2.ErrCode(f.IntN(20)))
 		case 5:
-			err = c.framer.WriteWindowUpdate(id*uint32(f.IntN(2)), f.Uint32()) // for this stream, or for the whole connection (ID 0)
+			err = c.framer.WriteWindowUpdate(streamID*uint32(f.IntN(2)), f.Uint32()) // for this stream, or for the whole connection (ID 0)
 		case 6:
 			err = c.framer.WriteSettings(http2.Setting{ID: http2.SettingID(f.IntN(12)), Val: f.Uint32()})
 		default:
@@ -312,13 +317,14 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		if err != nil {
 			return
 		}
-		id += 2 * f.Uint32N(2) // stay on this stream, or move to the next; a client's stream IDs are odd
+		streamID += 2 * f.Uint32N(2) // stay on this stream, or move to the next; a client's stream IDs are odd
 	}
 }
 
 // Fuzzing clients talk to the gateway, which forwards to a fuzzing backend over each backend protocol. Normal requests must succeed
-// throughout. No nginx worker may exit, and no request or WebSocket may remain open afterwards. The gateway's cleanup also checks the
-// log for Lua errors.
+// throughout. No nginx worker may exit, and no request or WebSocket may remain open afterwards. The cleanup of the test gateway also checks
+// the log for Lua errors.
+//
 // The test runs for ten seconds, or for the duration in HEADGATE_HOSTILE. The same seed repeats a run, except for timing.
 func TestRandomMalformedTraffic(t *testing.T) {
 	duration, runSeed := 10*time.Second, seed.Of(t)
@@ -328,11 +334,12 @@ func TestRandomMalformedTraffic(t *testing.T) {
 			t.Fatalf("HEADGATE_HOSTILE: %v; write a duration such as 5m", err)
 		}
 	}
-	// With strictAnswers, the gateway rejects malformed responses from backends. Half of the seeds turn it on.
+	// With the setting upstreams.strictAnswers, the gateway rejects malformed responses from backends. Half of the seeds turn it on.
 	g := startGateway(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", runSeed%2 == 0))
 	serveTestSite(t, g)
-	// The backends of the test site, such as those of one.test and two.test, fail the test if the proxy forwards a malformed request.
-	// Add the fuzzing backend as the Service "odd", with one host for each backend protocol.
+	// serveTestSite has set up hosts such as one.test and two.test, whose backends fail the test if the proxy forwards a malformed request.
+	// Add the fuzzing backend as the Service "odd", with one host for each backend protocol. The Service has a concurrency limit and a queue,
+	// and its endpoint is never ejected, however often it fails.
 	manifests := ingress("odd", "odd.test", prefix("/", "odd")) +
 		serviceWithAnnotations("odd", []string{"max-requests-per-peer: 30", "queue: 10", "eject: off"}, startFuzzingBackend(t, runSeed))
 	for _, protocol := range []string{"GRPC", "GRPCS", "HTTPS", "FCGI"} {
@@ -341,12 +348,13 @@ func TestRandomMalformedTraffic(t *testing.T) {
 	}
 	g.Write("odd.yaml", manifests)
 	g.Settle(g.t)
+	// The new backend protocols have caused a reload. Wait until only the two new workers are left, and remember their PIDs.
 	var workers []int
 	product.Until(g.t, "the workers from before the reload have ended", func() bool {
 		workers = g.workerPIDs()
 		return len(workers) == 2
 	})
-	normalClients := g.startLoad("sentinel.test")
+	normalClients := g.startLoad("sentinel.test") // sends valid requests in the background; stop fails the test if one has failed
 	end := time.Now().Add(duration)
 	var fuzzers sync.WaitGroup
 	for i := range uint64(4) {
@@ -363,11 +371,11 @@ func TestRandomMalformedTraffic(t *testing.T) {
 	}
 	fuzzers.Wait()
 	normalClients.stop()
-	if now := g.workerPIDs(); !slices.Equal(now, workers) {
-		t.Errorf("the workers were %v and are %v", workers, now)
+	if workersAfter := g.workerPIDs(); !slices.Equal(workersAfter, workers) {
+		t.Errorf("the workers were %v and are %v", workers, workersAfter)
 	}
 	product.Until(g.t, "nothing is in flight any more", func() bool {
-		s, err := g.scrape()
+		s, err := g.scrape() // reads the Prometheus metrics
 		return err == nil && s.sum("headgate_proxy_upstream_requests", `upstream="default/odd/80"`) == 0 && s["headgate_proxy_websockets"] == 0
 	})
 	for range 20 {

@@ -12,8 +12,10 @@ import (
 
 // A path regex with catastrophic backtracking is stopped by PCRE's match limit. That request gets a 503, and must not fall through to
 // another route. The worker reports the affected host, and other requests are served as usual.
-// In this file, "200 good" means a 200 from the backend named "good". serveGoodSite routes the unrelated host good.test to it.
-// ingress takes a name, a host, and any mix of annotations and paths. A path is written as pathType(path, backend).
+//
+// In this file, "200 good" means a 200 from the backend named "good". serveGoodSite routes the unrelated host good.test to it. ingress
+// takes a name, a host, and any mix of annotations and paths. A path is written as implementationSpecific(path, backend) or prefix(path,
+// backend), after its pathType.
 func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -50,6 +52,7 @@ func TestManySlowRegexes(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g)
 	paths := []any{implementationSpecific("/", "good"), annotated("use-regex", "true")}
+	// Use the same 128 patterns in two ways: as the paths of paths.test, and as conditions in the snippet of snippet.test.
 	var snippet strings.Builder
 	for i := range 128 {
 		pattern := fmt.Sprintf("/[a-z]*?[a-z]*[0-9]%d", i)
@@ -81,8 +84,8 @@ func TestOneSlowMatch(t *testing.T) {
 	snippet := func(name, text string) string {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
 	}
-	// The slow patterns are scan, refer (which adds a backreference) and search (in a snippet). The harmless ones are repeat and groups.
-	// groups joins its three captures with dots, and returns 410 for ".0.b", which means that the path ends in "-0b" without an "x" before.
+	// Three Ingresses have slow patterns: "scan", "refer" (which adds a backreference) and "search" (in a snippet). The patterns of "repeat"
+	// and "groups" are harmless.
 	g.Write("slow.yaml",
 		ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
 			ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"),
@@ -97,6 +100,8 @@ func TestOneSlowMatch(t *testing.T) {
 		g.expectGet(host, "/aaa-0b", "200 good")
 	}
 	g.expectGet("repeat.test", long[:2000], "200 good")
+	// The snippet of "groups" joins its three captures with dots, and returns 410 for ".0.b". Those are the captures of a path that ends in
+	// "-0b", without an "x" before the dash.
 	g.expectGet("groups.test", long, "410")
 	g.expectGet("groups.test", "/a-0b", "410")
 	g.expectGet("groups.test", "/ax-0b", "200 good")

@@ -22,7 +22,7 @@ import (
 // only checks the timeouts in nginx.conf.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := startGateway(t, "") // with no additional settings
 	serveTestSite(t, g)
 	defer g.assertStillHealthy(t, "one.test", "200 one")
 	const clientsPerKind = 200
@@ -32,6 +32,7 @@ func TestSlowClients(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
+	// open connects and sends the beginning of a request. The connection stays open until the test ends.
 	open := func(address, raw string) {
 		conn, err := net.DialTimeout("tcp", address, product.WaitTimeout)
 		product.Must(t, err)
@@ -63,13 +64,13 @@ func checkClientTimeouts(t *testing.T, g *gateway) {
 	t.Helper()
 	conf := g.NginxConf()
 	for _, directive := range []string{"client_header_timeout", "client_body_timeout", "keepalive_timeout"} {
-		m := regexp.MustCompile(`(?m)^\s*` + directive + ` (\d+)s;`).FindStringSubmatch(conf)
-		if m == nil {
+		match := regexp.MustCompile(`(?m)^\s*` + directive + ` (\d+)s;`).FindStringSubmatch(conf)
+		if match == nil {
 			t.Errorf("nginx.conf has no %s", directive)
 			continue
 		}
-		if n, err := strconv.Atoi(m[1]); err != nil || n < 1 || n > 75 {
-			t.Errorf("%s is %s s", directive, m[1])
+		if n, err := strconv.Atoi(match[1]); err != nil || n < 1 || n > 75 {
+			t.Errorf("%s is %s s", directive, match[1])
 		}
 	}
 }
@@ -137,8 +138,8 @@ func TestWebSockets(t *testing.T) {
 			if response.status != 101 {
 				t.Fatalf("got %s, want 101", response)
 			}
-			// Bytes that directly follow the request belong to the tunnel, even if they look like another request. The backend echoes each line
-			// with the prefix "one:".
+			// Bytes that directly follow the request belong to the tunnel, even if they look like another request. Only the case "a request right
+			// behind" has such bytes. The backend echoes each line with the prefix "one:".
 			_, bytesAfterRequest, _ := strings.Cut(c.raw, "\r\n\r\n")
 			if _, err := io.WriteString(conn, "hello\n"); err != nil {
 				t.Fatal(err)
@@ -150,7 +151,7 @@ func TestWebSockets(t *testing.T) {
 				}
 			}
 			// The backends must have seen only the upgrade request. Each entry is "BACKEND TARGET".
-			const sentinelSent = false // this test sends no extra marker request that would have to be left out
+			const sentinelSent = false // other tests send a follow-up request, the sentinel, which backendRequests then leaves out
 			if list := g.backendRequests(sentinelSent); fmt.Sprint(list) != "[one /ws]" {
 				t.Errorf("the backends saw %q", list)
 			}

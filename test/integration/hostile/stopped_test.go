@@ -36,7 +36,7 @@ func (g *gateway) suspend(pid int) (resume func()) {
 // counter may ever decrease.
 func TestStoppedWorkers(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := startGateway(t, "") // with no additional settings
 	// The test site routes one.test to the backend "one", and two.test/only to the backend "two". A response is written as its status and
 	// its backend, for example "200 two".
 	serveTestSite(t, g)
@@ -54,20 +54,21 @@ func TestStoppedWorkers(t *testing.T) {
 		}
 	}
 	previousScrape := metricValues{}
+	// scrape reads the Prometheus metrics, and checks that no counter has decreased since the previous scrape.
 	scrape := func() metricValues {
 		t.Helper()
-		now, err := g.scrape()
+		metrics, err := g.scrape()
 		if err != nil {
 			t.Fatalf("scrape: %v", err)
 		}
 		// While the proxy is unreachable, its counters are missing. So compare only scrapes in which it is up.
-		if now["headgate_proxy_up"] == 1 {
-			if decreased := now.decreasedCounters(previousScrape); len(decreased) > 0 {
+		if metrics["headgate_proxy_up"] == 1 {
+			if decreased := metrics.decreasedCounters(previousScrape); len(decreased) > 0 {
 				t.Errorf("counters go backwards: %q", decreased)
 			}
-			previousScrape = now
+			previousScrape = metrics
 		}
-		return now
+		return metrics
 	}
 	requestsCounted := func(s metricValues) float64 {
 		return s.sum("headgate_proxy_requests_total", `host="two.test"`, `status="200"`)
@@ -75,13 +76,13 @@ func TestStoppedWorkers(t *testing.T) {
 	sendRequests()
 	scrape()
 
-	t.Run("one", func(t *testing.T) {
+	t.Run("one", func(t *testing.T) { // one of the two workers is frozen
 		g.t = t // makes the gateway's helpers report failures to this subtest
 		resume := g.suspend(workers[0])
 		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
-			if now := scrape(); now["headgate_proxy_up"] != 1 || requestsCounted(now) > float64(requestsSent) {
-				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], requestsCounted(now), requestsSent)
+			if metrics := scrape(); metrics["headgate_proxy_up"] != 1 || requestsCounted(metrics) > float64(requestsSent) {
+				t.Errorf("up %v, %v requests are counted of %d", metrics["headgate_proxy_up"], requestsCounted(metrics), requestsSent)
 			}
 		}
 		// The daemon pushes a plain Ingress to the running workers, without a reload.
@@ -96,9 +97,10 @@ func TestStoppedWorkers(t *testing.T) {
 		if s := g.Status(g.t); !s.Proxy.Reachable || s.Error != "" || s.Proxy.Restarts != 0 {
 			t.Errorf("the status while one worker is stopped: %+v", s)
 		}
+		// After the reload, the old worker that is running must exit. The frozen one can exit only after it has resumed.
 		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[1]) })
-		if now := g.workerPIDs(); !slices.Contains(now, workers[0]) || slices.Contains(now, workers[1]) {
-			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", now, workers)
+		if metrics := g.workerPIDs(); !slices.Contains(metrics, workers[0]) || slices.Contains(metrics, workers[1]) {
+			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", metrics, workers)
 		}
 		resume()
 		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[0]) })
@@ -106,7 +108,7 @@ func TestStoppedWorkers(t *testing.T) {
 	g.t = t
 	product.Until(g.t, "each request is counted once", func() bool { return requestsCounted(scrape()) == float64(requestsSent) })
 
-	t.Run("all", func(t *testing.T) {
+	t.Run("all", func(t *testing.T) { // all workers are frozen
 		g.t = t
 		var resume []func()
 		for _, pid := range g.workerPIDs() {
@@ -115,8 +117,8 @@ func TestStoppedWorkers(t *testing.T) {
 		pendingResponse := make(chan string, 1)
 		go func() { pendingResponse <- g.get("two.test", "/only") }() // waits in the listen backlog
 		// scrape fails the test if it takes longer than the default timeout of Prometheus.
-		now := scrape()
-		if up, found := now["headgate_proxy_up"]; !found || up != 0 {
+		metrics := scrape()
+		if up, found := metrics["headgate_proxy_up"]; !found || up != 0 {
 			t.Errorf("headgate_proxy_up is %v (%v) while no worker runs", up, found)
 		}
 		product.Until(g.t, "the status reports the proxy as unreachable", func() bool { return !g.Status(g.t).Proxy.Reachable })

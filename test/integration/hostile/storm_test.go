@@ -29,8 +29,8 @@ func (g *gateway) openWebSocket(host string) *echoWebSocket {
 	_, err = fmt.Fprintf(conn, "GET /ws HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", host)
 	product.Must(g.t, err)
 	r := bufio.NewReader(conn)
-	if a, err := readResponse(r, "GET"); err != nil || a.status != 101 {
-		g.t.Fatalf("to open a WebSocket: %s %v", a, err)
+	if response, err := readResponse(r, "GET"); err != nil || response.status != 101 {
+		g.t.Fatalf("to open a WebSocket: %s %v", response, err)
 	}
 	return &echoWebSocket{conn, r}
 }
@@ -52,26 +52,28 @@ func (w *echoWebSocket) expectEcho(line string) error {
 // all reloads. Once it is closed, the old workers must exit and leave nothing in nginx's shared memory.
 func TestReloadStorm(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
-	serveTestSite(t, g) // routes one.test to the backend "one"; "200 one" below is a status and the backend that has responded
+	g := startGateway(t, "") // with no additional settings
+	serveTestSite(t, g)      // routes one.test to the backend "one"; "200 one" below is a status and the backend that has responded
 	const changeCount = 24
+	// ingressWithBufferSize returns the manifest of the Ingress storm-N, which routes storm-N.test to the backend "one".
 	ingressWithBufferSize := func(n, kib int) string {
 		return ingress(fmt.Sprintf("storm-%d", n), fmt.Sprintf("storm-%d.test", n), prefix("/", "one"),
 			annotated("proxy-buffer-size", fmt.Sprintf("%dk", kib)))
 	}
-	reloads := func() int { return int(g.Status(g.t).Reloads["new-profile"]) }
+	reloads := func() int { return int(g.Status(g.t).Reloads["new-profile"]) } // the number of reloads for new profiles so far
 	socket := g.openWebSocket("one.test")
 	clients := g.startLoad("one.test") // sends requests in the background; awaitResponses(n) waits for n more of them
 	clients.awaitResponses(20)
 
-	// The three phases start at 33, 100 and 200 KiB, so that no buffer size is used twice.
+	// The test has three phases: one burst of new Ingresses, and two storms of changes to a single Ingress. Their buffer sizes start at 33,
+	// 100 and 200 KiB, so that no size is used twice.
 	before := reloads()
 	var burst strings.Builder
 	for n := range changeCount {
 		burst.WriteString(ingressWithBufferSize(n, 33+n))
 	}
 	g.Write("burst.yaml", burst.String())
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until nginx serves the change
 	if n := reloads() - before; n != 1 {
 		t.Errorf("%d new profiles at once: %d reloads", changeCount, n)
 	}
@@ -79,7 +81,8 @@ func TestReloadStorm(t *testing.T) {
 		g.expectGet(fmt.Sprintf("storm-%d.test", n), "/", "200 one")
 	}
 
-	// runStorm changes the buffer size of one Ingress repeatedly, and returns the number of reloads.
+	// runStorm changes the buffer size of one Ingress repeatedly, and returns the number of reloads. The burst has used the Ingress numbers
+	// below changeCount, so this Ingress gets the number changeCount.
 	runStorm := func(firstKiB int) int {
 		before, lastKiB := reloads(), 0
 		for n := range changeCount {
@@ -103,7 +106,7 @@ func TestReloadStorm(t *testing.T) {
 		return n
 	}
 	freeBytesByDict := func() map[string]float64 {
-		s, err := g.scrape()
+		s, err := g.scrape() // reads the Prometheus metrics
 		product.Must(t, err)
 		all := map[string]float64{}
 		for _, dict := range []string{"meta", "peers", "clients"} { // not the metrics dicts, which keep each host for minutes

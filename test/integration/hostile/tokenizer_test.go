@@ -41,7 +41,7 @@ func (p *confParser) readBlock(nested bool) ([]directive, error) {
 			return nil, err
 		}
 		switch {
-		case word == "" && !quoted:
+		case word == "" && !quoted: // the end of the file
 			if nested {
 				return nil, fmt.Errorf("the file ends within a block")
 			}
@@ -156,6 +156,7 @@ func (p *confParser) readQuoted(quoteChar byte) (word string, quoted bool, err e
 			}
 		case quoteChar:
 			p.offset = i + 1
+			// Only whitespace, ";", "{" or the ")" of an if condition may follow the closing quote.
 			if p.offset < len(p.text) && !strings.ContainsRune(" \t\r\n;{)", rune(p.text[p.offset])) {
 				return "", false, fmt.Errorf("%q right behind a quoted string", p.text[p.offset])
 			}
@@ -224,6 +225,7 @@ func (p *confParser) readLuaBlock() (string, error) {
 // allowedDirectives lists the directives that headgate generates, by enclosing block. Before you add one, check that users cannot
 // inject anything through its arguments.
 func allowedDirectives() map[string][]string {
+	// The directives that are allowed in a location block are collected step by step, grouped by the feature that needs them.
 	location := []string{
 		"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header",
 		"fastcgi_param", "fastcgi_index",
@@ -294,20 +296,20 @@ func allowedDirectives() map[string][]string {
 }
 
 // findInjections describes each directive that is not allowed in its block, and each argument that contains mark.
-// context is the name of the enclosing block, or "" at the top level. mark is a word that occurs in all hostile input, such as "evil".
-func findInjections(list []directive, context, mark string) []string {
+// blockName is the name of the enclosing block, or "" at the top level. mark is a word that occurs in all hostile input, such as "evil".
+func findInjections(list []directive, blockName, mark string) []string {
 	var found []string
-	names := allowedDirectives()[context]
+	names := allowedDirectives()[blockName]
 	for _, d := range list {
 		if !slices.Contains(names, d.name) {
-			found = append(found, fmt.Sprintf("line %d: %s in %q", d.line, d.name, context))
+			found = append(found, fmt.Sprintf("line %d: %s in %q", d.line, d.name, blockName))
 		}
 		for _, a := range d.args {
 			if strings.Contains(a, mark) {
 				found = append(found, fmt.Sprintf("line %d: %s %q", d.line, d.name, a))
 			}
 		}
-		if d.name == "map" || d.name == "geo" {
+		if d.name == "map" || d.name == "geo" { // these blocks hold keys and values, not directives
 			for _, pair := range d.block {
 				if strings.Contains(pair.name+strings.Join(pair.args, " "), mark) {
 					found = append(found, fmt.Sprintf("line %d: %s", pair.line, pair.name))

@@ -18,7 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// An edge host with many new names creates orders while it polls the authorizations of others. The CA must not deadlock over that.
+// An edge host with many new hostnames creates ACME orders while it polls the authorizations of its earlier orders. The test CA, Pebble,
+// must not deadlock under these concurrent requests.
 func TestConcurrentOrders(t *testing.T) {
 	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0") // by default, the Pebble test CA rejects some valid nonces on purpose
 	client := startCA(t)

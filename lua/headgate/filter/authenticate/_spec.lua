@@ -35,16 +35,17 @@ end
 
 -- Send GET /a/b with the given headers through the given authentication policies. The page "staff" holds ann, and "guests" holds bob.
 --
--- To make the authenticated user visible, the route has one more policy, "a/set-user", which writes the user's name to X-User.
--- For example, if "a/p" has heirs = { "a/set-user" } and accepts ann, it passes her name on, and the backend gets "X-User: ann".
--- @treturn table `status` is set if the request was rejected, and `backend` if it was proxied; `sent` holds the filtered request headers
+-- To make the authenticated user visible, the route has one more policy, "a/set-user", which writes the user's name to X-User. A policy
+-- passes its user on to the policies that it lists in `heirs`. For example, if "a/p" has heirs = { "a/set-user" } and accepts ann, the
+-- backend gets "X-User: ann".
+-- @treturn table `status` is set if the request was rejected, and `backend` if it was proxied. `sent` holds the filtered request headers.
 local function send_request(policies, headers)
     local filters = {
         authenticate = { list = policies },
         forward = { list = { { policy = "a/set-user", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
     }
     local pages = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) }
-    return run_filter(filters, { sent = headers, objects = pages }) -- `sent` is the input here; the result has it after filtering
+    return run_filter(filters, { sent = headers, objects = pages }) -- here, `sent` holds the headers that the client sends
 end
 
 local function assert_backend_receives(expected_headers, result)
@@ -76,7 +77,7 @@ end)
 describe("a digest", function()
     it("does not match another digest with the same prefix", function()
         local function digest(last) return ("a"):rep(31) .. last end
-        _G.ngx = { decode_base64 = function(bytes) return bytes end }
+        _G.ngx = { decode_base64 = function(bytes) return bytes end } -- the test passes raw bytes instead of base64
         local ann_record = digest("1") .. big_endian_32(0)
         local bob_record = digest("3") .. big_endian_32(#"ann ")
         local page = consumers.build({ digests = ann_record .. bob_record, names = "ann bob " })
@@ -121,7 +122,8 @@ describe("authenticate", function()
         local both_keys = { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" }
         assert_backend_receives({ ["x-user"] = "ann" }, send_request(two_policies(), both_keys))
 
-        -- The path /a/b is now exempt from a/p, so that policy has no user. X-User must stay unset, although a/outer has accepted bob.
+        -- Exempting /a also exempts the request's path /a/b from a/p, so that policy has no user. X-User must stay unset, although a/outer
+        -- has accepted bob.
         local exempt_paths = { { path = "/a" } }
         assert_backend_receives({}, send_request(two_policies(exempt_paths), { ["x-guest"] = "key-bob" }))
     end)

@@ -15,8 +15,9 @@ describe("limits", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    -- The expected results of send(). RateLimit-Remaining is the number of further requests that are allowed, and RateLimit-Reset and
-    -- Retry-After are in seconds.
+    -- send(), which new_route below returns, sends one request through the filter. `passed` and `rejected` build its expected results.
+    -- `remaining` is the header RateLimit-Remaining: the number of further requests that are allowed. `reset` is the header
+    -- RateLimit-Reset, and `retry_after` is Retry-After, both in seconds.
     local function passed(remaining, reset_seconds)
         return { status = 200, remaining = tostring(remaining), reset = tostring(reset_seconds) }
     end
@@ -29,7 +30,7 @@ describe("limits", function()
     end
 
     --- Build a route with the given limits.
-    -- @treturn function send(binary client IP, claims), which returns the response's status and rate-limit headers
+    -- @treturn function send(binary client IP, claims), which returns the status and the rate-limit headers. Both arguments are optional.
     local function new_route(...)
         local hooks, conf = handler.new(pdk), { list = { ... } }
         for i, limit in ipairs(conf.list) do
@@ -44,7 +45,7 @@ describe("limits", function()
             local retry_after
             pdk.var.binary_remote_addr = address or "abcd" -- any four bytes are an IPv4 address
             _G.ngx.header = {}
-            local r = {
+            local request = {
                 get = pdk.get,
                 claims_of = function() return claims end,
                 exempt = function(_, limit) return limit.except end, -- the client is exempt from each limit that has `except`
@@ -54,11 +55,11 @@ describe("limits", function()
                 end,
             }
             -- The hook `limit` enforces the limits by client IP, and the hook `access` enforces the limits that need claims.
-            local has_responded = hooks.limit(conf, r)
+            local has_responded = hooks.limit(conf, request)
             if not has_responded then
-                hooks.access(conf, r)
+                hooks.access(conf, request)
             end
-            hooks.header(conf, r)
+            hooks.header(conf, request) -- writes the rate-limit headers into ngx.header
             return {
                 status = status,
                 remaining = optional_string(_G.ngx.header["RateLimit-Remaining"]),
@@ -76,7 +77,7 @@ describe("limits", function()
             { send(), send(), send(), send() })
         pdk.time = pdk.time + 20
         assert.same({ passed(0, 60), rejected(20) }, { send(), send() })
-        assert.equal(2, pdk.counts.limited_total)
+        assert.equal(2, pdk.counts.limited_total) -- this metric counts the two rejected requests
     end)
 
     it("resets a quota at the end of the calendar period", function()
@@ -103,7 +104,8 @@ describe("limits", function()
 
     it("counts IPv6 by prefix, and an IPv4-mapped address as IPv4", function()
         local send = new_route({ requests = 1, per = "minute", ipv6Prefix = 60 })
-        -- The addresses are raw bytes. A /60 covers seven bytes and the high half of the eighth, so only the first two share a prefix.
+        -- The addresses are 16 raw bytes. A /60 covers seven bytes and the high half of the eighth. So the addresses whose eighth bytes are
+        -- 0x10 and 0x1f share a prefix, and the address with 0x20 has another one.
         assert.equal(200, send("1234567\x10" .. "abcdefgh").status)
         assert.equal(429, send("1234567\x1f" .. "ABCDEFGH").status)
         assert.equal(200, send("1234567\x20" .. "abcdefgh").status)
@@ -123,7 +125,7 @@ describe("limits", function()
         assert.equal(200, send(nil, { sub = "x", iss = "1" }).status)
         assert.equal(200, send(nil, { sub = "x", iss = "2" }).status)
         assert.equal(429, send(nil, { sub = "x", iss = "1" }).status)
-        -- With missing or empty claims, the client IP has a counter.
+        -- A client with missing or empty claims is counted by its IP address.
         assert.equal(200, send().status)
         assert.equal(429, send(nil, {}).status)
     end)
@@ -142,7 +144,7 @@ describe("limits", function()
         pdk.builtin.quota_files = quota_files.new(folder .. "/a/b") -- the parent folders do not exist
         local send = new_route({ requests = 2, per = "hour" })
         assert.same({ passed(1, 3600), passed(0, 3600), rejected(3600) }, { send(), send(), send() })
-        assert.equal(3, pdk.counts.quota_errors_total)
-        assert.matches("/a/b/shop.addresses: No such file", pdk.logged)
+        assert.equal(3, pdk.counts.quota_errors_total) -- one error for each request
+        assert.matches("/a/b/shop.addresses: No such file", pdk.logged) -- the file for the counts by client IP in the namespace "shop"
     end)
 end)

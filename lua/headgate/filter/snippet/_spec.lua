@@ -8,8 +8,8 @@ local scopes = require "headgate.filter.snippet.scopes"
 -- headgate translates the nginx snippets of an Ingress into a program, which this filter interprets. A program has the scopes http, server
 -- and paths, like the blocks of nginx.conf. Each scope may list actions, whose `verb` names the operation.
 describe("the flags of cookies", function()
-    -- Return the cookies that the client gets after a rule has added Secure to the backend's cookies. The fake regex matches the name
-    -- "session", and fails for "slow".
+    -- Return the cookies that the client gets after a rule has added Secure to those of the backend's cookies whose name matches a regex.
+    -- The fake regex engine ignores the pattern. It matches the name "session", and fails with an error for the name "slow".
     local function apply_flags(cookies)
         local ngx = { header = { ["Set-Cookie"] = cookies } }
         _G.ngx = ngx
@@ -35,7 +35,8 @@ end)
 
 describe("a compiled snippet", function()
     it("expands variables in a response body", function()
-        -- This is the compiled form of: set $a $host; return 200 "hello $a";
+        -- The filter is called "rules" in the proxy's configuration. This program is the compiled form of:
+        --   set $a $host; return 200 "hello $a";
         local result = run_filter({ rules = { program = { http = {}, server = {}, paths = { actions = {
             { verb = "set", name = "a", value = "${host}" },
             { verb = "answer", status = 200, value = "hello ${a}" },
@@ -54,8 +55,8 @@ describe("a dry run", function()
         scopes.prepare(conf.program)
         local route = { steps = { rules = conf }, made_by = { "Ingress", "n", "i" } } -- kind, namespace and name
         _G.ngx = nil -- any use of nginx now raises an error
-        -- r is a throwaway request with the alternative path /b. In this fake, every nginx variable
-        -- has the value "/a", and every regex matches.
+        -- r is a throwaway request with the alternative path /b, and real_request is the client's request for which it stands in. In this
+        -- fake, every nginx variable has the value "/a", and every regex matches.
         local r = setmetatable({ route = route, path = "/b", real_request = { route = route } },
             request.metatable({
                 get = function() return "/a" end, re = { match = function() return {} end },

@@ -19,9 +19,9 @@ func ingressWithoutClass(name string) string {
 	return strings.Replace(ingress(name, name+".test", ""), "  ingressClassName: edge\n", "", 1)
 }
 
-// Kubernetes assigns a default IngressClass only to Ingresses that are created after the class. A fresh headgate installation ignores
-// older Ingresses without a class. Previous releases did serve them, so they stay served after an upgrade.
-// Hosts tell the two cases apart by an annotation on their leader-election Lease.
+// Kubernetes assigns a default IngressClass only to Ingresses that are created after the class. A fresh headgate installation ignores older
+// Ingresses without a class. Previous releases did serve such Ingresses, so they must stay served after an upgrade. A host recognizes an
+// upgrade by the leader-election Lease: the Lease exists, but lacks the annotation that the current release writes.
 func TestDefaultIngressClassAndOlderIngresses(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)

@@ -28,11 +28,13 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 		t.Helper()
 		product.AwaitText(t, text, func() string { return g.Output(args...) })
 	}
-	// First grant the roles without the rule for the ConfigMap, and then with it.
+	// `headgate rbac` prints the roles that the configuration needs. First apply them without the rule for the ConfigMap, by clearing that
+	// setting, and then apply them in full.
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
 	awaitCommandOutput("nothing is applied until ConfigMap default/nginx has been read", "status")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge"))
 	g.awaitStatusCode("http://any.test/", http.StatusNotFound)
+	// This test's client connects from the loopback network, so the setting blocks it.
 	cluster.Apply(t, configMap("block-cidrs: 127.0.0.0/8"))
 	g.awaitStatusCode("http://any.test/", http.StatusForbidden)
 	// An invalid value must not lift the block.
@@ -40,7 +42,7 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	awaitCommandOutput("its last good value applies", "status")
 	awaitCommandOutput("its last good value applies", "check")
 
-	// Simulate a reboot while the API server is down. Even the first request must be blocked.
+	// Simulate a reboot, which empties the runtime folder, while the API server is down. Even the first request must be blocked.
 	g.stop()
 	cluster.Kill(t)
 	product.Must(t, os.RemoveAll(g.RuntimeDir))
@@ -100,7 +102,8 @@ spec:
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "default", "edge"), "status: {enabled: false}")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "default/edge"))
 	check := func() string { return g.Output("check") }
-	// The error about the garbled first line proves that the command has read the Secret. After the repair, no path fails closed.
+	// "garbled" is not a valid line of a password file. The error about that line proves that the command has read the Secret. After the
+	// Secret is repaired, no path may fail closed.
 	product.AwaitText(t, "Secret default/users: line 1", check)
 	cluster.Apply(t, passwordSecret("ann:{PLAIN}example"))
 	product.AwaitText(t, "no path is closed", check)

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds headgate, with the race detector if the tests have it, and runs the tests in an isolated network namespace.
 func TestMain(m *testing.M) { apiserver.Main(m, product.RacedHeadgate) }
 
 // gateway is one running daemon with its proxy.
@@ -189,6 +190,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 			response.Header.Get("Location") != "https://tls.test/x" {
 			t.Errorf("plain http: %+v, %v", response, err)
 		}
+		// The status counts nginx's reloads by reason. The only entry must be the first start.
 		report, _ := g.runStatusCommand()
 		if reloads, ok := report["reloads"].(map[string]any); !ok || len(reloads) != 1 || reloads["first-start"] != 1.0 {
 			t.Errorf("reloads %v", report["reloads"])

@@ -23,12 +23,13 @@ spec: {holderIdentity: another-host, leaseDurationSeconds: 3600}
 
 // A host that is not the leader still creates Events for the requests that fail on it. Here one Service has a wrong targetPort, and
 // one Ingress has no class. The Events must not contain client data, such as the request path.
-// This test is not parallel, because TestFromARealClusterToAServedRequest runs pods too.
+//
+// This test does not call t.Parallel, so that its pods never run at the same time as those of TestFromARealClusterToAServedRequest.
 func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, foreignLease)
-	// shopManifests has the Service shop/web, whose pods listen on port 8080.
+	// shopManifests has the Service shop/web, whose pods listen on port 8080. Point it to the wrong port, and route shop.test to it.
 	cluster.Apply(t, strings.Replace(shopManifests, "targetPort: 8080", "targetPort: 8081", 1)+ingress("web", "shop.test", ""))
 	cluster.Apply(t, ingressWithoutClass("forgotten"))
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))

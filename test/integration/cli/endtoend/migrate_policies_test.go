@@ -43,7 +43,7 @@ spec:
   rules: [{host: traefik.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
 `
 
-// roleWithoutPolicies may read neither StatefulSets nor the network policies of a CNI.
+// roleWithoutPolicies gives the ServiceAccount "headgate" a role that may read neither StatefulSets nor the network policies of a CNI.
 const roleWithoutPolicies = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -67,7 +67,8 @@ metadata: {name: v3.projectcalico.org}
 spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 100, versionPriority: 100, service: {namespace: shop, name: missing}}
 `
 
-// ciliumEgressPolicy has the same name as a policy in the cluster. It restricts only outgoing traffic, so it causes no finding.
+// ciliumEgressPolicy has the same name as a policy that installCNIPolicies creates in the cluster. Unlike that policy, it restricts only
+// outgoing traffic, so it causes no finding. A finding is a warning in the report of `headgate migrate`.
 const ciliumEgressPolicy = `
 {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {namespace: shop, name: deny}, spec: {egress: [{}]}}
 `
@@ -77,8 +78,10 @@ const ciliumEgressPolicy = `
 func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
+	// The first two manifests install ingress-nginx with an Ingress to migrate, and create the namespaces and the ServiceAccount.
 	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+statefulBackend+"---"+roleWithoutPolicies)
-	// Each expectation is the beginning of a finding in the form "SUBJECT: MESSAGE". The first finding has no subject.
+	// Each expectation is the beginning of a finding in the form "SUBJECT: MESSAGE". The finding about shop/web has an empty subject. The
+	// administrator can read every policy. The limited user has roleWithoutPolicies, and gets a finding for each unreadable kind.
 	wantAsAdmin := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
 	wantAsLimitedUser := []string{"statefulsets: not judged"}
 	for _, kind := range installCNIPolicies(t, cluster) {
@@ -91,7 +94,7 @@ func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	}
 	limitedKubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	file := filepath.Join(t.TempDir(), "policy.yaml")
-	product.Replace(t, file, ciliumEgressPolicy)
+	product.Replace(t, file, ciliumEgressPolicy) // writes the file
 
 	forBothCommands(t, "every kind is read", func(t *testing.T, command string) {
 		findings, err := migrationFindings(t, wantAsAdmin, command, "--kubeconfig", cluster.KubeconfigPath)
@@ -152,7 +155,7 @@ func installCNIPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snaps
 	return kinds
 }
 
-// migrationFindings runs headgate migrate, and returns its findings as lines of the form "SUBJECT: MESSAGE". It fails unless the
+// migrationFindings runs headgate migrate, and returns its findings as lines of the form "SUBJECT: MESSAGE". It returns an error unless the
 // command exits with 1 and each wanted text is the beginning of a line.
 func migrationFindings(t *testing.T, wanted []string, args ...string) (string, error) {
 	cmd := exec.Command(product.Binary(), slices.Concat([]string{"migrate"}, args, []string{"-o", "json", "--out", t.TempDir()})...)

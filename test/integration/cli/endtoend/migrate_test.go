@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// ingressNginxDeployment is the ingress-nginx controller that the tests migrate away from.
 const ingressNginxDeployment = `
 apiVersion: apps/v1
 kind: Deployment
@@ -88,7 +89,7 @@ spec:
 func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ error) {
 	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", outDir}, args...)...)
 	text, err := cmd.CombinedOutput()
-	exitedWithZero := err == nil // expected exactly if the report says that no manual changes are needed
+	exitedWithZero := err == nil // the command must exit with 0 if, and only if, the report is Ready: no manual changes are needed
 	if json.Unmarshal(text, &report) != nil || exitedWithZero != report.Ready() || strings.Contains(string(text), "hunter2") {
 		return report, fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), text)
 	}
@@ -101,6 +102,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+ingress("web", "web.test", ""))
+	// migrate itself runs as the administrator. The configuration that it writes uses the ServiceAccount's kubeconfig, limitedKubeconfig.
 	limitedKubeconfig, outDir := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
@@ -111,11 +113,13 @@ func TestMigrateFromACluster(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 
+	// Run headgate with the roles and the configuration that migrate has written.
 	cluster.Apply(t, product.Read(t, filepath.Join(outDir, "rbac.yaml")))
 	g := &gateway{product.NewGateway(t, "manifests: []\n"+product.Read(t, filepath.Join(outDir, "headgate.yaml"))), t}
 	g.Start()
 	t.Cleanup(g.stop)
-	// The client is on loopback. The ConfigMap's source range rejects it. The Ingress admin has its own range, but wants a password.
+	// The client is on loopback, so the ConfigMap's source range rejects it. The Ingress "admin" has its own range, which admits the client,
+	// but it asks for a password.
 	g.awaitStatusCode("http://web.test/", http.StatusForbidden)
 	g.awaitStatusCode("http://admin.test/", http.StatusUnauthorized)
 
@@ -142,7 +146,8 @@ func TestMigrateFromACluster(t *testing.T) {
 	runSteps(report.Plan, "0 --update-status=false ClusterIP")
 	runSteps(report.Rollback, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
-	// With a restricted account, the report names the resources that migrate could not read.
+	// With a restricted account, the report names the resources that migrate could not read, such as network policies. The controller's
+	// Deployment is passed as a file.
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	file := filepath.Join(outDir, "controller.yaml")
 	product.Replace(t, file, ingressNginxDeployment)

@@ -22,7 +22,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// fakeVIP simulates a virtual IP address that moves between gateway hosts. It is a TCP proxy to the host that currently owns the address.
+// fakeVIP simulates a virtual IP address that moves between edge hosts. It is a TCP proxy to the host that currently owns the address.
 type fakeVIP struct {
 	net.Listener
 	mu     sync.Mutex // guards the fields below
@@ -111,18 +111,18 @@ func startJWKSServer(t *testing.T) (url string, caPEM []byte) {
 	return server.URL + "/keys", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 }
 
-// Two gateway hosts serve headgate's validating admission webhook behind one shared address. The test installs the webhook, submits
-// valid and invalid objects with kubectl, and then covers failover, rotation and removal. Expected outputs are regular expressions.
-// ingress(name, host, tlsSecret) returns an Ingress of the class "edge" in the namespace shop. With "", it has no TLS.
+// Two edge hosts serve headgate's validating admission webhook behind one shared address. The test installs the webhook, submits valid and
+// invalid objects with kubectl, and then covers failover, rotation and removal. Expected outputs are regular expressions.
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("kubectl"))
 	cluster := apiserver.Start(t)
 	cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
+	// ingress(name, host, tlsSecret) returns an Ingress of the class "edge" in the namespace shop. With the Secret "", it has no TLS.
 	invalidIngress := func(name string) string {
 		return withAnnotations(ingress(name, name+".test", ""), "whitelist-source-range: nonsense")
 	}
-	cluster.Apply(t, webhookSite+invalidIngress("old"))
+	cluster.Apply(t, webhookSite+invalidIngress("old")) // "old" is created before the webhook exists
 
 	cache := t.TempDir()
 	// run returns a command's stdout and stderr. If the command fails, it appends "exit status N".
@@ -174,8 +174,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
-	// install keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
-	sharedAddress := newFakeVIP(t, "")
+	// `webhook install` keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
+	sharedAddress := newFakeVIP(t, "") // no host has the address yet
 	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
 	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
 		`failurePolicy Ignore.*gets no answer.*exit status 1$`)
@@ -184,7 +184,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
-	// Use a server-side dry run, which can be retried until the host has seen the objects that were created earlier.
+	// expectAdmission submits a manifest as a server-side dry run. A dry run can be retried until the host has seen the objects that were
+	// created earlier.
 	expectAdmission := func(manifest, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -192,6 +193,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		})
 	}
 	const acceptedWithoutWarning = `^\S+ created \(server dry run\)\n$`
+	// A missing Secret is only a warning, because it may be created later.
 	expectAdmission(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
 	expectAdmission(withAnnotations(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), acceptedWithoutWarning)
 	expectAdmission(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
@@ -200,7 +202,9 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix",
 		`"/[z-a]", pathType: ImplementationSpecific`, 1)
 	expectAdmission(regex, `denied the request: InvalidRegex: `)
+	// An Ingress of another controller's class is accepted, even if it is invalid.
 	expectAdmission(strings.Replace(invalidIngress("theirs"), "Name: edge", "Name: other", 1), acceptedWithoutWarning)
+	// The Ingress "web" already has this host and path.
 	expectAdmission(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
 	// An Ingress that was invalid before the webhook existed can still be edited, with a warning.
 	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
@@ -242,7 +246,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		return matches(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
-	// The API server trusts the second host too, before and after a rotation. It also trusts the first host after a restart.
+	// The API server trusts the second host too, both before and after `webhook rotate`. It also trusts the first host after that host's
+	// restart.
 	const webhookWorks = `failurePolicy Fail.*it answers the API server\n$`
 	sharedAddress.move(webhookAddresses[1])
 	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
