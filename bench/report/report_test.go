@@ -14,6 +14,7 @@ import (
 // line such as `RESULT {"ms": 1}`. renderPages then takes the results and the README's current text, and returns the new performance page
 // and README.
 
+// newRunner returns a runner that saves its results in an empty folder. Its origin says on which commit and machine it measures.
 func newRunner(t *testing.T) runner {
 	return runner{
 		folder:    t.TempDir(),
@@ -30,8 +31,8 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-// The fake benchmarks print a file. At first, "a" fails, because its file is missing. The second call must run "a" again, but reuse
-// the saved result of "b".
+// Each fake benchmark prints a file. In the first call of runAll, "a" fails, because its file is missing. The second call must run "a"
+// again, but reuse the saved result of "b", although the file of "b" has changed.
 func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t)
@@ -61,7 +62,8 @@ func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 	_, err = all.value("a.rows.1.ms")
 	wantError(t, err, "no number at a.rows.1.ms")
 
-	// Results must not be mixed if the commit, the machine type or the machine hash differs.
+	// Results from different origins must not be mixed. If the commit, the machine type or the machine hash differs, runAll must refuse to
+	// continue the run, and renderPages must refuse the results.
 	for _, other := range []origin{
 		{Commit: "def", Machine: "Xeon", MachineHash: "01"},
 		{Commit: "abc", Machine: "EPYC", MachineHash: "01"},
@@ -84,10 +86,12 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// readmeStart and readmeEnd are the marker lines around the generated part of the README.
 	files, err := renderPages(all, "before\n"+readmeStart+"outdated\n"+readmeEnd+"after\n")
 	if err != nil {
 		t.Fatal(err)
 	}
+	// "site" and "vip" are the first two benchmarks of the real plan.
 	if page := files[pageFile]; !strings.Contains(page, "left out these benchmarks: site, vip,") || strings.Contains(page, "NaN") {
 		t.Errorf("the page is\n%s", page)
 	}
@@ -148,7 +152,8 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	}
 }
 
-// A result can be kept from an earlier run on the same type of machine. The page must then say which commit it is from.
+// The user can keep a result from an earlier run on the same type of machine, instead of measuring again. The page must then say which
+// commit that result is from. selectForReuse takes the names of the benchmarks to keep, and the origin of the current run.
 func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	r := newRunner(t)
 	r.timeLimit = 0

@@ -15,9 +15,8 @@ import (
 	"headgate/bench/stage"
 )
 
-// The requested CPU priority must apply to all threads of a child process, and to its session (autogroup).
-// The session matters because Linux divides CPU time among sessions first. A stage.Priority is a nice value, and a stage.Stage runs
-// the child processes of one benchmark.
+// A stage.Stage runs the child processes of one benchmark, and a stage.Priority is a nice value. The requested priority must apply to all
+// threads of a child process, and to its session (autogroup). The session matters because Linux divides CPU time among sessions first.
 func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -34,7 +33,7 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, priority := range []stage.Priority{stage.HighPriority, stage.NormalPriority, stage.IdlePriority} {
-		// Use the test binary itself as a multithreaded child; see TestMain.
+		// Use the test binary itself as a multithreaded child. With childVariable set, its TestMain prints "READY" and then waits.
 		command := []string{"env", childVariable + "=1", self}
 		var noDetachedPIDs func() []int // the child starts no processes of its own
 		p, err := s.StartWithPriority(t.Context(), priority, fmt.Sprint("child", priority), noDetachedPIDs, command...)
@@ -64,7 +63,7 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 	}
 }
 
-// checkThread verifies a thread's nice value, and that it has the short time slice only with HighPriority.
+// checkThread verifies a thread's nice value and its scheduler time slice. Only HighPriority must set the short slice of 0.1 ms.
 func checkThread(t *testing.T, threadID string, priority stage.Priority) {
 	t.Helper()
 	const shortSliceNs = 100_000

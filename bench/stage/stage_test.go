@@ -40,7 +40,7 @@ func TestCloseStopsProcessesAndRemovesTheFolder(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	if err := syscall.Kill(p.PID(), 0); !errors.Is(err, syscall.ESRCH) {
+	if err := syscall.Kill(p.PID(), 0); !errors.Is(err, syscall.ESRCH) { // signal 0 only tests whether the process exists
 		t.Errorf("the child is still there: %v", err)
 	}
 	if _, err := os.Stat(s.Dir); !os.IsNotExist(err) {
@@ -80,7 +80,7 @@ func TestGrandchildIsMeasuredAndKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(errors.Join(err, s.Close()))
 	}
-	child := 0
+	child := 0 // the PID of the busy loop, once it is known
 	if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
 		children, err := netns.Children(p.PID())
 		if err != nil || len(children) != 1 {
@@ -117,7 +117,8 @@ func TestMachine(t *testing.T) {
 	}
 }
 
-// Touching a private mapping must increase Memory.PrivateBytes, and touching a shared mapping must increase Memory.Zones.
+// Touching a private mapping must increase Memory.PrivateBytes. Touching a shared mapping must increase Memory.Zones, which is named after
+// nginx's shared memory zones.
 func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	const size = 64 << 20 // large enough to outweigh the test's other allocations
 	mapAndTouch := func(flags int) {
@@ -143,7 +144,7 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	mapAndTouch(unix.MAP_SHARED)
 	afterShared := memory()
 	if grown := afterPrivate.PrivateBytes - start.PrivateBytes; grown < size || grown > 2*size {
-		t.Errorf("the private mapping added %d bytes to Own, want about %d", grown, size)
+		t.Errorf("the private mapping added %d bytes to PrivateBytes, want about %d", grown, size)
 	}
 	if grown := afterPrivate.Zones - start.Zones; grown != 0 {
 		t.Errorf("the private mapping added %d bytes to Zones, want 0", grown)
@@ -152,7 +153,7 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 		t.Errorf("the shared mapping added %d bytes to Zones, want %d", grown, size)
 	}
 	if grown := afterShared.PrivateBytes - afterPrivate.PrivateBytes; grown > size/2 {
-		t.Errorf("the shared mapping added %d bytes to Own, want about 0", grown)
+		t.Errorf("the shared mapping added %d bytes to PrivateBytes, want about 0", grown)
 	}
 	if resident := afterShared.Resident(); resident < 2*size {
 		t.Errorf("%d bytes are resident, want both mappings", resident)

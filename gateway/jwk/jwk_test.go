@@ -33,7 +33,7 @@ func rsaKey(bits uint) *rsa.PublicKey {
 
 func jwkSet(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
 
-// describeKeys formats each key as its ID, a colon, its type and its curve, for example "b:ECP-384".
+// describeKeys formats each key as its ID, a colon, its type and its curve. For example, "b:ECP-384" is the EC key b on the curve P-384.
 func describeKeys(keys []Key) (all []string) {
 	for _, k := range keys {
 		all = append(all, k.ID+":"+k.Type+k.Curve)
@@ -42,7 +42,7 @@ func describeKeys(keys []Key) (all []string) {
 }
 
 // Only the keys a, b and c are usable, and they must be returned in sorted order. Key a has two flaws that must be tolerated: base64
-// padding and a malformed x5t.
+// padding, and a malformed certificate thumbprint (x5t).
 func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 	ecKey := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	// x is the public key: 32 arbitrary bytes in base64, with the padding "=" that a JWK should not have.
@@ -85,7 +85,8 @@ func pemBlock(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-// The key of each case is a part of the expected error message.
+// The map key of each case is a part of the expected error message. FromProviderSet reads the JWK Set of an identity provider, and skips
+// unusable keys. FromSet reads a set that a user has written, and fails on such a key.
 func TestInvalidKeysAreRejected(t *testing.T) {
 	fromSecret := func(value []byte) ([]Key, error) {
 		_, err := FromSecret(value)

@@ -21,6 +21,7 @@ func TestDescribeIPAllowList(t *testing.T) {
 		}
 		return list
 	}
+	// many has three networks more than a description shows: 10.0.0.0/24 to 10.12.0.0/24.
 	many := []netip.Prefix{}
 	for i := range maxShownRanges + 3 {
 		many = append(many, netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/24", i)))
@@ -36,9 +37,10 @@ func TestDescribeIPAllowList(t *testing.T) {
 		{networks(), nil, "addresses nobody"},
 		{nil, networks("192.0.2.0/24", "2001:db8::1/128"), "all addresses but 192.0.2.0/24,2001:db8::1"},
 		{nil, networks("255.255.255.255/32"), "all addresses but 255.255.255.255"},
-		{many, nil, "10.9.0.0/24 and 3 more (clients-"}, // Only ten ranges are shown, followed by the list's ID.
+		{many, nil, "10.9.0.0/24 and 3 more (clients-"}, // The tenth range is the last one shown. The list's ID, "clients-…", follows.
 	} {
 		o := allowListObject(model.NewIPAllowList(c.allow, c.deny))
+		// A description is a list of parts. An IP list has one part, with one setting. It refers to no other object, so References is empty.
 		settings := Describe(o.Key, o.Body, References{})[0].Settings
 		if got := settings[0].Name + " " + settings[0].Value; len(settings) != 1 || !strings.Contains(got, c.want) {
 			t.Errorf("allow %v, deny %v: got %q, want %q", c.allow, c.deny, got, c.want)
@@ -48,6 +50,7 @@ func TestDescribeIPAllowList(t *testing.T) {
 
 // Describe must return nil for a body that is not a JSON object, and must never reveal a private key.
 func TestDescribeMalformedBodies(t *testing.T) {
+	// "later/a" stands for a kind of object that Describe does not know.
 	for _, pointer := range []string{"host/a", "upstream/a", "cert/a", "sni/a", "setting/global", "setting/clients-a", "later/a"} {
 		for _, body := range []string{"", "null", `"[redacted]"`, "[1]"} {
 			if parts := Describe(pointer, []byte(body), References{}); parts != nil {

@@ -32,15 +32,17 @@ func newTestPeer(address string, weight uint16) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(address), Weight: weight}
 }
 
-// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings. In a host, each path maps to
-// an index into "routes", starting at 1. "lengths" lists the lengths of the prefixes, and "policy" holds a route's timeouts and
-// retries. Paths with equal routes share one entry. A prefix loses its trailing slash, so "/" becomes "".
-//
-// For example, the policy "1000,60000,90000,2,1500,1" has the connect, send and read timeouts in milliseconds, then 2 tries within
-// 1500 ms. The final 1 forbids the proxy to shorten the connect timeout.
+// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings. The JSON of a host has these
+// fields:
+//   - "exact", "prefix" and "regex" map each path to an index into "routes", starting at 1. Paths with equal routes share one entry.
+//     A prefix loses its trailing slash, so "/" becomes "".
+//   - "lengths" lists the lengths of the prefixes, longest first.
+//   - In a route, "policy" holds the timeouts and retries. For example, "1000,60000,90000,2,1500,1" has the connect, send and read
+//     timeouts in milliseconds, then 2 tries within 1500 ms. The final 1 forbids the proxy to shorten the connect timeout.
 func TestEncodedJSON(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := newTestRoute(model.PathExact, "/x")
+	// The third backend has the weight 0, so the JSON must leave it out.
 	tuned.Backends = []model.Backend{{Upstream: "d/a/80", Weight: 1}, {Upstream: "d/b/80", Weight: 3}, {Upstream: "d/none/80"}}
 	tuned.Inline = []model.Inline{
 		model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true},
@@ -51,6 +53,7 @@ func TestEncodedJSON(t *testing.T) {
 	tuned.CookiePath = "/x"
 	tuned.NoAccessLog = true
 	tuned.MaxBodyBytes = 5 << 20
+	// Identity is the ID of the backend's TLS settings. It becomes part of the name of the nginx upstream, "pool" in the JSON.
 	tuned.Profile = model.Profile{BodyClass: model.Body16M, Protocol: model.ProtocolHTTPS, Identity: "0123456789ab"}
 	broken := newTestRoute(model.PathExact, "/x")
 	broken.Unavailable = "its service is gone"
@@ -78,6 +81,7 @@ func TestEncodedJSON(t *testing.T) {
 				`"maxBody":5242880,"cookiePath":"/x","noLog":true,` + source + `}]}`,
 		},
 		"unavailable": {
+			// A route is unavailable if it gives a reason, or if it has no backends, like the second route here.
 			&model.Host{Name: "", Routes: []*model.Route{broken, {Match: broken.Match}}},
 			`{"name":"","exact":{"/x":1},"routes":[{"unavailable":true,` + source + `},{"unavailable":true,"source":["","","","",""]}]}`,
 		},
@@ -118,6 +122,7 @@ func TestEncodedJSON(t *testing.T) {
 		`{"limits":{"peer":5,"queue":7,"queueMs":250,"requests":9},"slowStartMs":30000,"peers":[]}`: {
 			Limits: model.Limits{PeerRequests: 5, Queue: 7, QueueTimeout: 250 * time.Millisecond, Requests: 9}, SlowStart: 30 * time.Second,
 		},
+		// If ejection is off or the budget is unlimited, their other fields are left out.
 		`{"ejection":{"off":true},"budget":{"unlimited":true},"peers":[]}`: {
 			Ejection: model.Ejection{Off: true, Failures: 9}, Budget: model.RetryBudget{Unlimited: true, Percent: 9},
 		},
@@ -222,16 +227,16 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			next := *m
 			next.Hosts, next.Certificates = slices.Clone(m.Hosts), slices.Clone(m.Certificates)
 			switch rapid.IntRange(0, 4).Draw(t, "edit") {
-			case 0:
+			case 0: // add a host
 				next.Hosts = append(next.Hosts, &model.Host{Name: model.HostName(rapid.StringMatching(`[a-z]{1,3}`).Draw(t, "name"))})
-			case 1:
+			case 1: // remove half of the hosts
 				next.Hosts = next.Hosts[:len(next.Hosts)/2]
-			case 2:
+			case 2: // change the default profile
 				next.Settings.DefaultProfile.Buffering = !next.Settings.DefaultProfile.Buffering
-			case 3:
+			case 3: // replace the upstream
 				peer := newTestPeer("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))
 				next.Upstreams = next.Upstreams.With(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
-			case 4:
+			case 4: // replace a certificate
 				next.Certificates[0] = &model.Certificate{ID: "d/c", Keep: rapid.Bool().Draw(t, "keep")}
 			}
 			m = &next
@@ -333,7 +338,7 @@ func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 				delete(certificates, gone)
 			}
 			m := &model.Model{Settings: model.Settings{NoTLSRedirectPrefixes: rapid.SampledFrom([][]string{nil, {"/x"}}).Draw(t, "prefixes")}}
-			shuffled := rapid.IntRange(0, 5).Draw(t, "shuffled") == 0
+			shuffled := rapid.IntRange(0, 5).Draw(t, "shuffled") == 0 // true in about one of six rounds
 			m.Hosts = listOf(t, hosts, shuffled, func(h *model.Host) string { return string(h.Name) })
 			m.Upstreams = sorted.Of(listOf(t, upstreams, shuffled, func(u *model.Upstream) string { return string(u.ID) })...)
 			m.Certificates = listOf(t, certificates, shuffled, func(c *model.Certificate) string { return string(c.ID) })
@@ -361,7 +366,8 @@ func listOf[T any](t *rapid.T, parts map[int]*T, shuffled bool, name func(*T) st
 	return list
 }
 
-// The encoder keeps the lists of a model to recognize them later, and others may still be reading that model.
+// The encoder remembers the lists of each model, to compare them with those of the next model. It must not modify those lists, because
+// other goroutines may still be reading the earlier model.
 func TestEncoderLeavesEarlierModelsAlone(t *testing.T) {
 	a, b := &model.Host{Name: "a.test"}, &model.Host{Name: "b.test"}
 	earlier := &model.Model{Hosts: []*model.Host{a, b}}

@@ -9,12 +9,15 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Redaction must hide every string that no rule explicitly allows, including fields that a later version adds.
-// RedactedBody replaces each hidden string with a digest, so that two states can still be compared. Concealed also hides those digests.
+// Redaction must hide every string that no redaction rule explicitly allows, including fields that a later version adds. RedactedBody
+// replaces each hidden string with a digest, so that two states can still be compared. Concealed, whose output is for users, also hides
+// those digests.
 //
-// Each case is an object that the daemon sends to nginx: its key and its JSON. In a route, stepped.steps holds the filters by name.
-// "new" stands for a field, filter or kind of object that no rule knows.
-// "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
+// Each case is an object that the daemon sends to nginx: its key and its JSON. In a route, stepped.steps holds the filters by name. The
+// cases use three placeholders:
+//   - "new" stands for a field, filter or kind of object that no redaction rule knows.
+//   - "hunter2" stands for a secret, which must disappear.
+//   - "shown" stands for a harmless text, which must stay visible.
 func TestUnknownStringsAreRedacted(t *testing.T) {
 	for _, c := range []struct{ key, json string }{
 		{"host/a", `{"name":"shown","new":"hunter2"}`},
@@ -47,7 +50,8 @@ func TestUnknownStringsAreRedacted(t *testing.T) {
 		}
 		// The output for users must not depend on the secret at all, because even a hash would let someone confirm a guess.
 		concealed := func(body []byte) string {
-			key := strings.Replace(objectKey, "0123", Hash(body), 1) // "0123" stands for the hash of the content
+			// Some keys end in the hash of the object's body. In the cases above, "0123" stands for that hash.
+			key := strings.Replace(objectKey, "0123", Hash(body), 1)
 			state := NewState(newObject(key, body))
 			return string(Concealed(state, redact.Blank))
 		}

@@ -7,7 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// RouteSizes must not underestimate a host's JSON, apart from the fixed reserve for the hostname and the prefix lengths.
+// RouteSizes estimates how many bytes each route takes in the JSON of its host. The JSON must not be larger than the sum of the estimates
+// plus a fixed reserve, which covers the hostname and the list of prefix lengths.
+//
 // The test uses a worst case: the longest hostname, and paths of many lengths that are full of quotes, which JSON escapes.
 func TestRouteSizesAreUpperBounds(t *testing.T) {
 	for name, kind := range map[string]model.PathType{"prefix": model.PathPrefix, "exact": model.PathExact, "regex": model.PathRegex} {
@@ -15,6 +17,7 @@ func TestRouteSizesAreUpperBounds(t *testing.T) {
 		for i := range 2_000 {
 			// Each path is unique: 0 to 499 quotes, followed by 0 to 3 letters.
 			r := newTestRoute(kind, "/"+strings.Repeat(`"`, i%500)+strings.Repeat("a", i/500))
+			// These two optional settings make the route's JSON longer.
 			r.CookiePath = r.Match.Path.Value
 			r.Profile = model.Profile{Buffering: i%2 == 0}
 			h.Routes = append(h.Routes, r)

@@ -12,12 +12,15 @@ import (
 )
 
 // A State is the list of JSON objects, such as upstreams, that the daemon pushes to nginx. Each object has a name and a hash of its body.
-// The State stores its objects in chunks, and shares unchanged chunks with its predecessor. Each turn changes one upstream,
-// which may allocate only one new chunk. Every fifth turn deletes an upstream instead, which may rebuild all chunks.
+// The State stores its objects in chunks, and shares unchanged chunks with the previous State.
+//
+// Each turn of the test changes one upstream, and that may allocate only one new chunk. Every fifth turn deletes an upstream instead, and
+// that may rebuild all chunks.
 func TestStatesShareUnchangedChunks(t *testing.T) {
 	random := seed.Rand(t)
 	m := &model.Model{}
 	for i := range 3*chunkLength + 7 { // three full chunks, and a part of a fourth
+		// With and Without return a changed copy of the sorted list of upstreams.
 		m.Upstreams = m.Upstreams.With(&model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
 	}
 	e := NewEncoder()
@@ -46,7 +49,7 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		if len(newChunks) > maxNewChunks {
 			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(newChunks), maxNewChunks)
 		}
-		// EachChange must report exactly the edited upstream.
+		// EachChange must report exactly the edited upstream. A replacement is the pair of its old and its new object.
 		var changed []replacement
 		previous.EachChange(next, func(old, next *Object) { changed = append(changed, replacement{old, next}) })
 		if want := []replacement{{previous.Find(objectName), next.Find(objectName)}}; !slices.Equal(changed, want) {

@@ -11,13 +11,13 @@ import (
 	"headgate/internal/sorted"
 )
 
-// The test encodes a small model, and counts its contents from the encoded objects alone. The routes come from the Ingresses d/a and d/b.
-// newTestRoute returns a route of d/a, and the second argument of newTestPeer is the endpoint's weight.
+// The test encodes a small model. Summarize must then count the hosts, routes, upstreams and peers from the encoded objects alone, and list
+// the Ingresses. newTestRoute returns a route of the Ingress d/a. The second argument of newTestPeer is the endpoint's weight.
 func TestSummarize(t *testing.T) {
 	draining := newTestPeer("10.0.0.2:80", 1)
 	draining.Draining = true
 	other := newTestRoute(model.PathExact, "/b")
-	other.Source.Name = "b"
+	other.Source.Name = "b" // this route comes from the Ingress d/b
 	state := NewEncoder().Encode(&model.Model{
 		Hosts: []*model.Host{
 			{Name: "", Routes: []*model.Route{newTestRoute(model.PathPrefix, "/")}},

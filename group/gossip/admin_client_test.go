@@ -64,7 +64,8 @@ func TestAdminClientFetchesStatusAndRotatesKey(t *testing.T) {
 	if result.OK || result.Host != "b" || !strings.HasPrefix(result.Message, "add: write the keyring") {
 		t.Errorf("got %+v, want b to fail at writing its keyring", result)
 	}
-	// The failed first step was rolled back. Finishing makes all hosts accept only the key that is in use, and must still succeed.
+	// The first step of that rotation has failed, and was rolled back. RequestFinishRotation makes all hosts accept only the key that is in
+	// use. It must succeed, although no rotation is left to finish.
 	rotation, err = RequestFinishRotation(t.Context(), socket)
 	if err != nil || !rotation.Finished {
 		t.Errorf("got %+v, %v; want a finished rotation", rotation, err)
@@ -75,6 +76,7 @@ func TestAdminClientReportsUnreachableProcess(t *testing.T) {
 	if _, err := FetchStatus(t.Context(), filepath.Join(t.TempDir(), "s")); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("no socket: %v", err)
 	}
+	// A process that does not gossip has an admin socket too, but responds to these paths with 404.
 	socket := serveAdmin(t, http.NotFoundHandler())
 	if _, err := RequestRotation(t.Context(), socket); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "does not gossip") {
 		t.Errorf("a process without gossip: %v", err)

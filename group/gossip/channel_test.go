@@ -20,9 +20,11 @@ import (
 // These tests cover the TLS channel, over which the hosts of a group send each other queries and key rotation requests.
 // They also cover the legacy protocol, which release 0.3 uses instead. Two hosts that support TLS must never fall back to it.
 //
-// a.Query(ctx, "b", topic, body) sends a query to the member b. In the legacy protocol, the server first sends random bytes. Both sides
-// derive a key from them and from the group's secret, and then exchange one encrypted frame (an envelope) in each direction.
-// A "hello" is the request with which a host verifies another host before it sends anything else.
+// a.Query(ctx, "b", topic, body) sends a query to the member b. The tests use the arbitrary topic "example".
+//
+// In the legacy protocol, the server first sends random bytes. Both sides derive a key from those bytes and from the group's secret, and
+// then exchange one encrypted frame (an envelope) in each direction. A "hello" is the request with which a host verifies another host
+// before it sends anything else.
 
 func echo(_ Topic, question []byte) ([]byte, error) { return question, nil }
 
@@ -33,7 +35,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// startEchoPair returns two hosts with the same secret. They have not joined; b echoes queries.
+// startEchoPair returns two hosts with the same secret, which do not know each other yet. Host b responds to each query with its body.
 func startEchoPair(t *testing.T) (a, b *testHost) {
 	s := NewSecret()
 	a = startHost(t, hostSpec{name: "a", secret: s})
@@ -74,18 +76,19 @@ func startMockServer(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 	return listener.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// startLegacyServer starts a mock server that speaks only the legacy protocol. respond builds each response from the server's random
-// bytes and the request. received lists the operations requested so far, which the server decrypts with secret.
+// startLegacyServer starts a mock server that speaks only the legacy protocol. It calls respond with the server's random bytes and the
+// request, and sends the result. The returned function received lists the operations that were requested so far, such as a hello or the
+// topic of a query. The server learns them by decrypting each request with secret.
 func startLegacyServer(
 	t *testing.T, secret Secret, respond func([]byte, envelope) envelope,
 ) (address netip.AddrPort, received func() []operation) {
 	var mu sync.Mutex
 	var operations []operation
 	address = startMockServer(t, func(conn net.Conn) {
-		if head, _ := readHeader(conn); string(head) != legacyMagic {
+		if head, _ := readHeader(conn); string(head) != legacyMagic { // for example, the client has begun a TLS handshake
 			return
 		}
-		_ = conn.SetDeadline(time.Time{})
+		_ = conn.SetDeadline(time.Time{}) // removes the deadline that readHeader has set
 		random := make([]byte, randomBytes)
 		_, _ = conn.Write(random)
 		encrypted, _ := readFrame(conn)
@@ -108,7 +111,7 @@ func startLegacyServer(
 func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.join(t.Context(), b.Address())
-	connections := map[net.Conn]int{}
+	connections := map[net.Conn]int{} // how often each connection was used
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { connections[c.Conn]++ }})
 	largest := bytes.Repeat([]byte{0xff}, MaxQueryBytes)
 	const queries = 20
@@ -128,7 +131,7 @@ func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
 			t.Errorf("version %x, key exchange %s, resumed %t", state.Version, state.CurveID, state.DidResume)
 		}
 	}
-	// Two connections are usual. On a busy machine, net/http sometimes discards one.
+	// Usually there are two connections, one for each key. On a busy machine, net/http sometimes discards one and opens another.
 	if len(connections) < 2 || len(connections) > queries {
 		t.Errorf("%d connections for %d queries", len(connections), 2*queries)
 	}
@@ -137,8 +140,9 @@ func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
 func TestBadQueriesAreRejected(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), currentMeta)
-	a.setMember("c", b.Address(), currentMeta)
+	a.setMember("c", b.Address(), currentMeta)                  // a wrongly believes that a host c has the address of b
 	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} { // empty, with a slash, and reserved for key rotation
+		// ForDaemon reports whether the daemon's components may use a topic.
 		if _, err := a.Query(t.Context(), "b", topic, nil); err == nil || topic.ForDaemon() {
 			t.Errorf("the topic %q is accepted", topic)
 		}
@@ -156,7 +160,8 @@ func TestOpenConnectionIsRejectedAfterItsKeyIsRetired(t *testing.T) {
 	a.setMember("b", b.Address(), currentMeta)
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
-	_, err = b.RotateKey(t.Context()) // b does not know a, so a keeps the old key
+	// b does not know a, so it rotates its key alone. Host a keeps the old key, and the connection that it has opened with it.
+	_, err = b.RotateKey(t.Context())
 	must(t, err)
 	if _, err := a.Query(t.Context(), "b", "example", nil); err == nil {
 		t.Error("b accepts a retired key")
@@ -167,6 +172,7 @@ func TestOpenConnectionIsRejectedAfterItsKeyIsRetired(t *testing.T) {
 // client of b, then as a server that a queries.
 func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 	a, b := startEchoPair(t)
+	// This is the TLS configuration of c. "test" is the name of the group.
 	config, err := channelConfig(NewSecret(), greeting{Cluster: "test", Host: "c", KeyID: a.Secrets()[0].ID()})
 	must(t, err)
 	config.ServerName = a.Secrets()[0].ID() // the TLS server name selects the key
@@ -182,6 +188,7 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 		t.Errorf("b does not report the wrong key of c: %v", b.Status().Conditions)
 	}
 
+	// Now c is the server. It reports all bytes that it gets after the handshake.
 	received := make(chan []byte, 1)
 	a.setMember("c", startMockServer(t, func(conn net.Conn) {
 		got, _ := io.ReadAll(tls.Server(conn, config))
@@ -193,8 +200,10 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 	}
 }
 
+// The legacy protocol may be used only if each host's metadata lists the other host as a legacy member.
 func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	a, b := startEchoPair(t)
+	// The mock server lets b handle each request, as one that comes from a.
 	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
 		return b.replyLegacy("a", random, e)
 	})
@@ -212,7 +221,7 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	if _, err := a.Query(t.Context(), "b", "other", nil); err == nil {
 		t.Error("a falls back after TLS has failed")
 	}
-	// The last query, with the topic "other", must not appear here.
+	// The first query needs a hello. The last query, with the topic "other", must not have been sent in the legacy protocol.
 	if want := []operation{opHello, "example", "example"}; !slices.Equal(received(), want) {
 		t.Errorf("sent in the legacy protocol: %q, want %q", received(), want)
 	}
@@ -223,6 +232,7 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), legacyMeta)
+	// A hello in the legacy protocol reveals that b supports TLS. The query after it must then succeed.
 	caller, hello := a.prepareRequest(request{Op: opHello})
 	if _, _, err := caller.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
 		t.Errorf("two current hosts use the legacy protocol: %v", err)
@@ -230,8 +240,9 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 
-	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request. The marker is part of the
-	// random bytes, so a and b derive different keys, and a must reject the response.
+	// A server that supports TLS begins its random bytes with tlsMarker. This mock stands between a and b as an attacker: it sends random
+	// bytes without the marker to a, and claims that b has accepted the request (the verdict welcome). Both hosts derive their key from the
+	// random bytes, so their keys differ, and a must reject the response.
 	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
 		withMarker := append([]byte(tlsMarker), random[len(tlsMarker):]...) // the bytes that b itself would have sent
 		response := b.replyLegacy("a", withMarker, e)

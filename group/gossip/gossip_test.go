@@ -149,7 +149,8 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	secret := NewSecret()
 	peerAddress := reserveAddress(t)
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) {
-		// A peer without a port is assumed to use the host's own port, so bind the peer's port on another loopback address.
+		// a knows its peer only by the name edge.test, without a port. A host then assumes that the peer uses the same port as itself. So a binds
+		// the peer's port, on another loopback address.
 		c.Peers = []string{"edge.test"}
 		c.Lookup = fakeResolver(t, peerAddress.Addr())
 		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), peerAddress.Port())
@@ -169,14 +170,14 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	}
 }
 
-// A connection attempt can take seconds to fail, and the peer may join by itself in that time. The failure must not be recorded then:
-// members are not retried, so no later attempt would clear the condition.
+// An attempt to join a peer can take seconds to fail, and meanwhile that peer may join this host by itself. The host must not record the
+// failure then. It never tries to join an existing member again, so nothing would clear the condition.
 func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {
 	address := reserveAddress(t)
 	a := startHost(t, hostSpec{name: "a", secret: NewSecret()})
 	events := &delegate{g: a.Gossip} // receives memberlist's events
 	events.NotifyJoin(&memberlist.Node{Name: "b", Addr: address.Addr().AsSlice(), Port: address.Port()})
-	a.join(t.Context(), address)
+	a.join(t.Context(), address) // fails, because nothing listens at the address
 	if faults := a.Status().Conditions; len(faults) > 0 {
 		t.Errorf("faults of a member: %+v", faults)
 	}
@@ -187,6 +188,7 @@ func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {
 // nor to another call of this function. No other code binds to 127.0.0.3.
 func reserveAddress(t *testing.T) netip.AddrPort {
 	t.Helper()
+	// A host needs its port for both TCP and UDP. Try again until a port is free for both.
 	for {
 		tcp, err := net.Listen("tcp", "127.0.0.4:0")
 		if err != nil {
@@ -242,6 +244,7 @@ func TestErrorNamesThePortInUse(t *testing.T) {
 
 func TestInvalidConfigurationsAreRejected(t *testing.T) {
 	good := Config{Cluster: "c", Host: "a", Bind: netip.MustParseAddrPort("127.0.0.1:0"), Secrets: []Secret{NewSecret()}}
+	// Each key is a part of the expected error message.
 	for want, makeInvalid := range map[string]func(*Config){
 		`group "": write`:                       func(c *Config) { c.Cluster = "" },
 		`host "a/b": write`:                     func(c *Config) { c.Host = "a/b" },
@@ -267,6 +270,8 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 	}
 }
 
+// A host that binds 0.0.0.0 must advertise the source address that the kernel would use to reach its peer. For 127.0.0.9, that is
+// 127.0.0.1.
 func TestWildcardBindAdvertisesSourceAddressOfRouteToPeer(t *testing.T) {
 	a := startHost(t, hostSpec{
 		"a", NewSecret(), func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0"); c.Peers = []string{"127.0.0.9:1"} },
@@ -345,6 +350,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 		}
 		netns.Eventually(t, waitTimeout, "the packet is counted", func() bool { return a.Status().Counts[c.kind] > before })
 	}
+	// Finally, send something that is not memberlist's protocol at all.
 	conn, err := net.Dial("tcp", a.Address().String())
 	if err != nil {
 		t.Fatal(err)
@@ -401,7 +407,7 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 func TestNameClashEndsWhenOtherHostStops(t *testing.T) {
 	secret := NewSecret()
 	a := startHost(t, hostSpec{name: "a", secret: secret})
-	a.started = a.started.Add(-time.Hour)
+	a.started = a.started.Add(-time.Hour) // makes a clearly the older host, which keeps the name
 	newcomer := startHost(t, hostSpec{name: "a", secret: secret}, a)
 	netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool { return newcomer.NameClashMessage() != "" })
 	a.stop()
@@ -411,7 +417,8 @@ func TestNameClashEndsWhenOtherHostStops(t *testing.T) {
 func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 	secret := NewSecret()
 	var mu sync.Mutex
-	keyHistory := map[string][]string{} // by host name: the key IDs of each OnKeys call
+	// A host calls OnKeys whenever its keys change. By host name, keyHistory has the key IDs of each call, joined with commas.
+	keyHistory := map[string][]string{}
 	recordKeys := func(name string) func(*Config) {
 		return func(c *Config) {
 			c.OnKeys = func(keys []Secret) {
@@ -440,7 +447,8 @@ func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 		if len(status.Retired) != 1 || status.Retired[0].ID != rotation.Old {
 			t.Errorf("%s has retired %v, want only %s", h.cfg.Host, status.Retired, rotation.Old)
 		}
-		// The key in use comes first. The new key is accepted, then used, and finally the old key is retired.
+		// In each entry, the key for sending comes first. A rotation has three steps: the host accepts the new key, then sends with it, and
+		// finally retires the old key.
 		want := []string{rotation.Old, rotation.Old + "," + rotation.New, rotation.New + "," + rotation.Old, rotation.New}
 		mu.Lock()
 		if got := keyHistory[h.cfg.Host]; !slices.Equal(got, want) {
@@ -475,6 +483,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 		c.Bind = address
 	}
 	absentAddress := address.String()
+	// a has c in its configured peers, so it knows that c is missing while c is down.
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) { c.Peers = []string{absentAddress} }})
 	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
 	c := startHost(t, hostSpec{"c", secret, keepKeyringAndAddress}, a, b)
@@ -482,6 +491,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	c.stop()
 	waitForMembers(t, "a b", a, b)
 
+	// The hosts switch to the new key. The old key cannot be retired, and no second rotation can start, while c is away.
 	rotation, err := a.RotateKey(t.Context())
 	if err != nil || !rotation.Used || rotation.Finished {
 		t.Fatalf("%+v, %v: want used and not finished", rotation, err)
@@ -500,6 +510,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	c.stop()
 	waitForMembers(t, "a b", a, b)
 
+	// Finish the rotation, which retires the old key.
 	late := startHost(t, hostSpec{name: "late", secret: secret}) // has no peers, so it never receives the new key
 	finished, err := a.FinishRotation(t.Context())
 	if err != nil || !finished.Finished {
@@ -516,6 +527,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	if late.memberNames() != "late" {
 		t.Errorf("let in with a retired key: %s", late.memberNames())
 	}
+	// c has saved the new key in its keyring file, so it can still join.
 	c = startHost(t, hostSpec{"c", secret, keepKeyringAndAddress}, a, b)
 	waitForMembers(t, "a b c", a, b, c)
 }
@@ -531,6 +543,7 @@ func TestManuallyReplacedSecretSpreadsToOtherHosts(t *testing.T) {
 	waitForMembers(t, "a b", a, b)
 	a.stop()
 	waitForMembers(t, "b", b)
+	// Restart a on its previous port. Its keyring file still holds the old secret.
 	a = startHost(t, hostSpec{"a", newSecret, func(c *Config) {
 		keepKeyring(c)
 		c.Peers = []string{b.Address().String()}
@@ -604,6 +617,7 @@ func TestAdminEndpoints(t *testing.T) {
 	}
 	expectResponse("POST", FinishPath, 200, &reply)
 	expectResponse("GET", RotatePath, 405, nil)
+	// Without a keyring file, a rotation must be refused.
 	a.cfg.Keyring = ""
 	expectResponse("POST", RotatePath, 409, &reply)
 	if !strings.Contains(reply.Error, "keyring file") {

@@ -7,9 +7,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// A query is a request from one edge host to another, and its topic names the kind of request. Host a sends queries to host b, whose
-// handler supports the topic TopicVIPHolder but not the topic TopicConnectivityTest.
-// The real meaning of these two topics does not matter here.
+// A query is a request from one edge host to another, and its topic names the kind of request. Host a sends queries to host b. The handler
+// of b supports TopicVIPHolder, but not TopicConnectivityTest. The real meaning of these two topics does not matter here.
+//
 // The first query must return b's response. The second must fail with a hint that b runs an older release.
 func TestQueries(t *testing.T) {
 	secret := NewSecret()
@@ -25,7 +25,8 @@ func TestQueries(t *testing.T) {
 		response, err := a.Query(t.Context(), "b", TopicVIPHolder, []byte("here"))
 		return err == nil && string(response) == "here!"
 	})
-	// Hosts recognize an unsupported topic by this exact error text, which releases 0.1 and 0.2 send.
+	// A host recognizes an unsupported topic by the exact text of the error. That text must stay the same as in releases 0.1 and 0.2.
+	// "connect" is the value of TopicConnectivityTest.
 	if text := unknownOperation(operation(TopicConnectivityTest)).Error(); text != `this version does not know "connect"` {
 		t.Errorf("the error text differs from that of releases 0.1 and 0.2: %s", text)
 	}

@@ -81,6 +81,7 @@ func TestSecretFilePermissions(t *testing.T) {
 	if err := WriteSecretFile(path, s); !errors.Is(err, os.ErrExist) {
 		t.Errorf("writing over an existing file: %v, want ErrExist", err)
 	}
+	// The owner may read and write the file, and its group may read it. Any further permission must be refused.
 	for mode, wantAccepted := range map[os.FileMode]bool{
 		0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false,
 	} {
@@ -101,8 +102,11 @@ func TestSecretFilePermissions(t *testing.T) {
 	}
 }
 
-// A keyring file stores a host's secrets across key rotations, one per line. It also has metadata lines: "retired ID TIME" for a
-// former key, "turn N" for the version of the keyring, and "seed IDS" for the configured secrets that it started from.
+// A keyring file stores a host's secrets across key rotations, one per line. It also has these lines of metadata, which the error messages
+// call notes:
+//   - "retired ID TIME" for a former key;
+//   - "turn N" for the version of the keyring;
+//   - "seed IDS" for the configured secrets from which the keyring started.
 func TestInvalidKeyringsAreRejected(t *testing.T) {
 	good := NewSecret().Reveal()
 	fiveSecrets := good
@@ -191,6 +195,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if k := startWith(); k.Secrets[0] != second || k.Seed != rotated.Seed {
 		t.Error("without a configured secret, the keyring is not used as it is")
 	}
+	// The operator configures a new secret. It must come first, the previous secret must stay valid, and the version (Turn) must rise.
 	third := NewSecret()
 	k := startWith(third)
 	if len(k.Secrets) != 2 || k.Secrets[0] != third || k.Secrets[1] != second {

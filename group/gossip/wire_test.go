@@ -21,7 +21,7 @@ import (
 func FuzzEnvelope(f *testing.F) {
 	f.Add([]byte(`{"greeting":{"cluster":"c","host":"h","key":"0123abcd","verdict":"welcome"},"random":"AAAA","sealed":"AAAA"}`))
 	f.Add([]byte(`{"greeting":{"host":"\u0000"}}`))
-	seal := newSealer(Secret{strings.Repeat("s", secretBytes)}, make([]byte, randomBytes), make([]byte, randomBytes))
+	receiver := newSealer(Secret{strings.Repeat("s", secretBytes)}, make([]byte, randomBytes), make([]byte, randomBytes))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := parseEnvelope(b)
 		if err != nil {
@@ -33,7 +33,7 @@ func FuzzEnvelope(f *testing.F) {
 			}
 		}
 		var r request
-		if seal.open(fromClient, e, &r) == nil {
+		if receiver.open(fromClient, e, &r) == nil {
 			t.Fatal("accepted a payload that was not sealed with the secret")
 		}
 	})
@@ -78,15 +78,15 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 	secret := NewSecret()
 	serverRandom := bytes.Repeat([]byte{1}, randomBytes)
 	clientRandom := bytes.Repeat([]byte{2}, randomBytes)
-	seal := newSealer(secret, serverRandom, clientRandom)
+	exchange := newSealer(secret, serverRandom, clientRandom)
 	g := greeting{Cluster: "c", Host: "h", KeyID: secret.ID()}
-	sealed, err := seal.seal(fromClient, g, request{Op: opRetire, ID: "x"})
+	sealed, err := exchange.seal(fromClient, g, request{Op: opRetire, ID: "x"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	good := envelope{Greeting: g, Sealed: sealed}
 	var r request
-	if err := seal.open(fromClient, good, &r); err != nil || r.Op != opRetire {
+	if err := exchange.open(fromClient, good, &r); err != nil || r.Op != opRetire {
 		t.Fatalf("the unmodified message: %+v, %v", r, err)
 	}
 	renamed, truncated, bitFlipped := good, good, good
@@ -99,13 +99,13 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 		direction byte
 		message   envelope
 	}{
-		"another name":       {seal, fromClient, renamed},
-		"truncated":          {seal, fromClient, truncated},
-		"one flipped bit":    {seal, fromClient, bitFlipped},
-		"reflected":          {seal, fromServer, good},
-		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good},
+		"another name":       {exchange, fromClient, renamed},
+		"truncated":          {exchange, fromClient, truncated},
+		"one flipped bit":    {exchange, fromClient, bitFlipped},
+		"reflected":          {exchange, fromServer, good},
+		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good}, // the server's random value differs
 		"another secret":     {newSealer(NewSecret(), serverRandom, clientRandom), fromClient, good},
-		"nothing was sealed": {seal, fromClient, envelope{Greeting: g}},
+		"nothing was sealed": {exchange, fromClient, envelope{Greeting: g}},
 	} {
 		if err := c.receiver.open(c.direction, c.message, &r); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -113,9 +113,9 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 	}
 }
 
-// Some log lines of memberlist become conditions, which are problems shown in the gossip status. The expected value is "KIND PEER" for
-// a condition, "logged" for a line that goes to the log, and "" for a line that does neither. Each line is written twice, and may be
-// logged only once.
+// Some log lines of memberlist become conditions, which are the problems that the gossip status shows. The expected value is "KIND PEER"
+// for a condition, "logged" for a line that goes to the log, and "" for a line that does neither. The test writes each line twice, and the
+// log may have it only once.
 func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	for line, want := range map[string]string{
 		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946": "WrongKey 10.0.0.3",
@@ -152,8 +152,8 @@ func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	}
 }
 
-// When two processes have the same host name, exactly one must lose the clash and refuse to serve. This must hold even if their ages
-// are only seconds apart, and whether or not they have refused before.
+// When two processes have the same host name, exactly one must lose the clash and refuse to serve. This must hold even if their ages are
+// only seconds apart, and whether or not they have refused before. instance is the ID that tells two processes apart.
 func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		age := time.Duration(rapid.Int64Range(0, int64(1000*time.Second)).Draw(t, "ageA"))
@@ -175,6 +175,7 @@ func TestYoungerProcessLosesNameClash(t *testing.T) {
 	if losesClash(old, young) || !losesClash(young, old) {
 		t.Error("want only the younger process to lose")
 	}
+	// A process that already refuses to serve loses even if it is older.
 	old.refusesToServe = true
 	if !losesClash(old, young) {
 		t.Error("a process that already refuses to serve wins against a serving process")
@@ -243,6 +244,7 @@ func TestStepsOfARotation(t *testing.T) {
 	if _, err := useKey(ring, oldSecret.ID(), time.Now()); err == nil {
 		t.Error("a retired key is used again")
 	}
+	// A retired key can be accepted again explicitly. It is not in use then, so it can also be forgotten.
 	applyTwice("accept the old one again", func(k keyring) (keyring, error) { return acceptKey(k, oldSecret) })
 	if _, retired := ring.retiredAt(oldSecret.ID()); retired {
 		t.Error("a valid key is noted as retired")

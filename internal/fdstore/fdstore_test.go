@@ -24,7 +24,7 @@ func must(t *testing.T, err error) {
 // descriptor must return under its original key. test/system/boot tests with the real systemd.
 func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
-	t.Setenv(socketVariable, path)
+	t.Setenv(socketVariable, path) // NOTIFY_SOCKET, the socket through which a service talks to systemd
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
 	must(t, err)
 	defer systemd.Close()
@@ -56,6 +56,7 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	must(t, Put(stored))
 	closeAll(pipeEnds[:])
 
+	// Hand the carriers back, as systemd does after the restart.
 	taken, err := unloadCarriers(expectNotification("FDSTORE=1"))
 	must(t, err)
 	defer closeAll(slices.Collect(maps.Values(taken)))
@@ -73,7 +74,8 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	}
 }
 
-// With a minimal send buffer, only some descriptors fit into the carrier. fillCarrier must return exactly the keys of the others.
+// With a minimal send buffer, only some descriptors fit into the carrier. fillCarrier must return exactly the keys of the remaining
+// descriptors. drainCarrier then reads the descriptors that were sent into the map taken.
 func TestFullCarrierReturnsUnsentKeys(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	must(t, err)

@@ -12,7 +12,7 @@ import (
 // A Table lists metrics that are all computed from one source value, here the number 7. It provides both the Prometheus collector,
 // which must read that value only once per scrape, and the entries for the reference documentation.
 func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
-	buckets := NewBuckets(1, 1) // one bucket, with the upper bound 1
+	buckets := NewBuckets(1, 1) // the first upper bound is 1, and there is only one bucket
 	buckets.Observe(3)
 	length := Gauge("length", "Length.", func(n float64) float64 { return n })
 	table := Table[float64]{

@@ -22,7 +22,7 @@ func TestAMissingFileIsAnEmptyState(t *testing.T) {
 
 // Both Read and Load fail for a damaged file. Load also renames it to NAME.refused.
 func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
-	const damaged = `[1, "two"]` // its first element decodes
+	const damaged = `[1, "two"]` // The first element is a valid int, but a partly decoded value must not be returned.
 	path := filepath.Join(t.TempDir(), "state")
 	if err := Write(path, []byte(damaged), 0o600); err != nil {
 		t.Fatal(err)
@@ -47,6 +47,7 @@ func TestModes(t *testing.T) {
 	defer syscall.Umask(previousUmask)
 	plain, exact := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "exact")
 	const anyValue = 1 // only the modes of the files matter
+	// "plain" is saved once, and the umask turns its 0640 into 0600. "exact" is created with 0640, and a later Save must keep that mode.
 	if err := errors.Join(Save(plain, anyValue, 0o640), WriteExact(exact, nil, 0o640), Save(exact, anyValue, 0o600)); err != nil {
 		t.Fatal(err)
 	}

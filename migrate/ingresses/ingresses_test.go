@@ -119,7 +119,8 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 		inputs := [][]*snapshot.Ingress{
 			{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")},
 		}
-		// The unconvertible rewrite closes only its own rule. It restricts no client, so other Ingresses of the host may stay open.
+		// Also combine the Ingress with a public one for the same path, and with one whose regex overlaps. Skip that for the unconvertible
+		// rewrite. It closes only its own rule and restricts no client, so other Ingresses of the host may stay open.
 		if annotationPairs[0] != "rewrite-target" {
 			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
 				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
@@ -167,7 +168,8 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 
 // A Gateway holds at most 64 listeners. One HTTP listener and 70 HTTPS listeners therefore leave 7 for a ListenerSet.
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
-	var all []*snapshot.Ingress // The names count from web-100, so that they sort in the order of their hosts.
+	// The names count from web-100, so that they sort in the order of their hosts.
+	var all []*snapshot.Ingress
 	for i := range 70 {
 		all = append(all, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
 	}

@@ -118,7 +118,7 @@ func checkConfigLoads(t *testing.T, result Result) {
 	if err := os.WriteFile(file, result.Text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, err := config.Load(file, nil, config.SourceOptional)
+	c, err := config.Load(file, nil, config.SourceOptional) // SourceOptional: the file need not name a cluster or a folder of manifests
 	if err != nil {
 		t.Fatalf("the configuration is refused: %v\n%s", err, result.Text)
 	}
@@ -166,7 +166,7 @@ func manyParameters(n int) string {
 	var b strings.Builder
 	for i := range n {
 		b.WriteString("$P")
-		for ; i > 0; i /= 26 {
+		for ; i > 0; i /= 26 { // changing i here does not affect the outer loop
 			b.WriteByte(byte('A' + i%26))
 		}
 		b.WriteString("_=x\n")
@@ -231,7 +231,8 @@ func TestManyFindingsAreBounded(t *testing.T) {
 	}
 }
 
-// The file has 2,800 addresses, which exceeds the limit. The excess must be reported, and the configuration must still be valid.
+// The file has 70 instances with 40 addresses each. Those 2,800 addresses exceed the limit of 2,000. The excess must be reported, and the
+// configuration must still be valid.
 func TestLimits(t *testing.T) {
 	var b strings.Builder
 	for i := range 70 {
@@ -260,7 +261,7 @@ func TestLimits(t *testing.T) {
 
 // Text from the input file must never reach the YAML or a message unescaped, and the password must never appear.
 func TestInjection(t *testing.T) {
-	const evil = "x\\ny: [1]\\e[2J"
+	const evil = "x\\ny: [1]\\e[2J" // in keepalived's escapes: a line break, a YAML key, and the terminal code that clears the screen
 	file := `vrrp_instance "A\n  - name: evil: [}" {
   state "` + evil + `"
   interface "eth0, evil: true"
@@ -316,6 +317,7 @@ func TestCommands(t *testing.T) {
 		{raw: `notify '/bin/x a'`, argv: []string{"/bin/x", "a"}},
 		// \x41 is a hexadecimal "A", \102 is an octal "B", and \cA is Control-A. The tab separates two arguments.
 		{raw: `notify "/bin/x \"a\" \\ \x41\102\cA\t1"`, argv: []string{"/bin/x", `"a"`, `\`, "AB\x01", "1"}},
+		// Quotes may begin and end within a word.
 		{raw: `notify abc" efg h "jkl`, argv: []string{"abc", "efg", "h", "jkl"}},
 		{raw: `notify`, err: errNoProgram},
 		{raw: `notify ""`, err: errNoProgram},

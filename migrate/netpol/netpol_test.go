@@ -11,6 +11,8 @@ import (
 	"headgate/migrate/netpol"
 )
 
+// The Service web sends its port 80 to port 8080 of the pods of the StatefulSet web (the workload). The last two constants are parts of a
+// policy's ingress rule. The edge hosts of these tests are 192.0.2.1 and 192.0.2.2.
 const (
 	service  = `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}`
 	workload = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: web}, spec: {template: {
@@ -19,7 +21,8 @@ const (
 	fromBothEdgeHosts = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
 )
 
-// These are the possible results of review. If the policies admit the edge hosts, there is no finding.
+// These are the possible results of the function review below. If the policies admit the edge hosts, there is no finding. Otherwise, the
+// result is the level of the finding.
 const admitted, lockedOut, needsReview = "", "notServed", "different"
 
 // networkPolicy returns the YAML of a standard NetworkPolicy with the given pod selector and ingress rules.
@@ -80,7 +83,7 @@ func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
 		},
 		"Calico": {policyOfKind(calico, "GlobalNetworkPolicy", "types: [Ingress]"), needsReview, needsReview},
 	} {
-		members := []string{"192.0.2.1", "192.0.2.2:7946"}
+		members := []string{"192.0.2.1", "192.0.2.2:7946"} // a member's address may include its gossip port
 		if got := review(t, members, service, workload, c.policy); got != c.withWorkload {
 			t.Errorf("%s: got %q, want %q", name, got, c.withWorkload)
 		}

@@ -13,9 +13,9 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// newTestHistory returns an empty History, which records the recent changes to nginx. Entry IDs count from 1, and List returns the
-// newest entry first. The selection Routing omits the entries that changed only upstreams. Internally, those entries are in h.upstreams,
-// and all other entries in h.others.
+// newTestHistory returns an empty History, which records the recent changes to nginx. Entry IDs count from 1, and List returns the newest
+// entry first. Internally, h.upstreams holds the entries that have changed only upstreams, and h.others holds all other entries. List(All)
+// returns both kinds, and List(Routing) omits the first kind.
 func newTestHistory() *History {
 	defaultBodyLimit := func() int64 { return 0 }
 	ignoreNewEntry := func(Entry) {}
@@ -39,19 +39,21 @@ func details(t *testing.T, h *History, id uint64) string {
 	return strings.Join(e.PushedObjects[0].Details, "\n")
 }
 
-// The first argument of Reloaded and Pushed is the pass of the reconcile loop. The three identical failed reloads must collapse into
-// one entry, and a push must merge with the reload of the same pass only. Entries are shown as ID, reload reasons, object count and
-// error. For example, "4 [new-profile] 1" is the entry with ID 4: a reload for new proxy settings, merged with a push of one object.
+// The first argument of Reloaded and Pushed is the number of the pass of the reconcile loop. A push is merged with a reload only if both
+// happen in the same pass.
 func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h := newTestHistory()
 	reasons := []plan.Reason{plan.NewProfile}
+	// These identical failures get the IDs 1 to 3. Each replaces the previous one, so only entry 3 remains.
 	for pass := range uint64(3) {
 		h.Reloaded(pass, reconcile.Reload{Reasons: reasons, Err: errors.New("failed")})
 	}
+	// The reload and the push of pass 3 become entry 4. The passes 4 and 5 become the separate entries 5 and 6.
 	h.Reloaded(3, reconcile.Reload{Reasons: reasons})
 	h.Pushed(3, editPush("host/a", `{}`, `{"hsts":true}`))
 	h.Reloaded(4, reconcile.Reload{Reasons: reasons})
 	h.Pushed(5, editPush("host/a", `{"hsts":true}`, `{}`))
+	// Print each entry as its ID, its reload reasons, its number of pushed objects, and its error.
 	var got []string
 	for _, e := range h.List(All) {
 		got = append(got, strings.TrimSpace(fmt.Sprintln(e.ID, e.ReloadReasons, e.ObjectCount, e.Error)))
@@ -71,6 +73,7 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
 	h := newTestHistory()
 	h.Pushed(0, editPush("host/a", `{}`, `{"hsts":true}`))
+	// Spaces pad the old body to 100 kB, so that the bodies of all entries together exceed maxBytes.
 	large := editPush("upstream/a/b/80", `{"peers":[]}`+strings.Repeat(" ", 100_000), `{"peers":["10.0.0.1:80"]}`)
 	for range 2 * maxEntries {
 		h.Pushed(1, large)
@@ -82,6 +85,7 @@ func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
 	if routing := h.List(Routing); len(routing) != 1 || details(t, h, 1) == "" {
 		t.Errorf("got %v, want the host's change with its details", routing)
 	}
+	// To stay within maxBytes, the history drops the bodies of old entries. Those entries remain, but without details.
 	newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID)
 	if !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
 		t.Errorf("details of the newest %q, of the oldest %q; want only the newest to have any", newest, oldest)

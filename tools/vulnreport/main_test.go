@@ -6,9 +6,11 @@ import (
 	"testing"
 )
 
+// The input of vulnreport is govulncheck's stream of JSON messages. configMessage is the message with which that stream begins.
 const configMessage = `{"config": {"protocol_version": "v1.0.0"}}`
 
-// GO-1 and GO-3 are called and have a fix. GO-4 and GO-5 are called and have no fix. GO-2 is only imported, and must be ignored.
+// The stream reports five vulnerabilities. A vulnerability counts as called if its trace names a function. GO-1 and GO-3 are called and
+// have a fix. GO-4 and GO-5 are called and have no fix. The package of GO-2 is only imported, so GO-2 must be ignored.
 func TestReportGroupsCalledVulnerabilitiesByFix(t *testing.T) {
 	stream := configMessage + `
 {"osv": {"id": "GO-1"}}
@@ -30,19 +32,19 @@ func TestReportGroupsCalledVulnerabilitiesByFix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fixed := []string{
+	wantFixable := []string{
 		"GO-1 in example.org/dep v1.0.0: example.org/dep/p.T.Parse is called from headgate/cmd/headgate.main; fixed in v1.2.3",
 		"GO-3 in stdlib v1.26.8: net/http.Get is called from headgate/cmd/headgate.main; fixed in v1.26.9",
 	}
-	unfixed := []string{
+	wantUnfixable := []string{
 		"GO-4 in example.org/dep v1.0.0: example.org/dep/p.Print is called from headgate/cmd/headgate.main; no version fixes it yet",
 		"GO-5 in stdlib v1.26.8: os.Open is called from headgate/cmd/headgate.main; no version fixes it yet",
 	}
-	if !slices.Equal(got.fixable, fixed) {
-		t.Errorf("fixed:\n got %q\nwant %q", got.fixable, fixed)
+	if !slices.Equal(got.fixable, wantFixable) {
+		t.Errorf("fixed:\n got %q\nwant %q", got.fixable, wantFixable)
 	}
-	if !slices.Equal(got.unfixable, unfixed) {
-		t.Errorf("unfixed:\n got %q\nwant %q", got.unfixable, unfixed)
+	if !slices.Equal(got.unfixable, wantUnfixable) {
+		t.Errorf("unfixed:\n got %q\nwant %q", got.unfixable, wantUnfixable)
 	}
 	if !got.needsNewerGo {
 		t.Error("a fixed vulnerability of the standard library does not ask for a newer Go")

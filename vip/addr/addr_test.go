@@ -26,6 +26,7 @@ const (
 	waitTimeout = 10 * time.Second
 )
 
+// vip4 and vip6 are the virtual IP addresses (VIPs) that the tests add and remove. host4 and host6 are the host's own addresses.
 var (
 	vip4  = netip.MustParseAddr("192.0.2.10")
 	vip6  = netip.MustParseAddr("2001:db8::10")
@@ -45,6 +46,7 @@ type host struct {
 	set       *addr.Set
 }
 
+// newHost creates a host whose interface has the given permanent addresses.
 func newHost(t *testing.T, addresses ...netip.Prefix) *host {
 	t.Helper()
 	n := netns.New(t)
@@ -148,6 +150,8 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 			t.Errorf("%s is valid for %d s, want 60", ip, a.ValidLft)
 		}
 	}
+	// An IPv6 VIP skips duplicate address detection, so that it works at once. It is also marked as deprecated (preferred for 0 s), so that
+	// the host does not use it as a source address.
 	ipv6 := h.kernelAddress(vip6)
 	if ipv6.Flags&unix.IFA_F_NODAD == 0 || ipv6.Flags&unix.IFA_F_TENTATIVE != 0 {
 		t.Errorf("%s: flags %#x; want nodad and not tentative", vip6, ipv6.Flags)
@@ -155,6 +159,7 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 	if ipv6.PreferedLft != 0 {
 		t.Errorf("%s is preferred for %d s, want it deprecated", vip6, ipv6.PreferedLft)
 	}
+	// Refresh both addresses with other lifetimes. 0 means that an address never expires.
 	vips[0].Lifetime, vips[1].Lifetime = time.Hour, 0
 	h.apply(vips...)
 	if got := h.kernelAddress(vip4).ValidLft; got < 3500 {
@@ -194,6 +199,7 @@ func TestAddKeepsOtherAddresses(t *testing.T) {
 		}
 		next4.Lifetime, next6.Lifetime = time.Hour, time.Hour
 	}
+	// Add must refuse addresses that the Set has not added itself: one that is added by hand here, and the host's own.
 	foreign := onEth0(netip.MustParseAddr("192.0.2.12"))
 	h.AddAddress(t, iface, netip.PrefixFrom(foreign.IP, 32))
 	if err := add(foreign, onEth0(host6.Addr())); !errors.Is(err, addr.ErrForeign) || !strings.Contains(err.Error(), "dev eth0") {
@@ -293,6 +299,7 @@ func TestForeignAddressIsNeverRemoved(t *testing.T) {
 	h := newHost(t, host4)
 	foreign := netip.PrefixFrom(vip4, 32)
 	h.AddAddress(t, iface, foreign)
+	// vip4 exists already, so Apply must report it, but still add vip6. Neither Apply nor Cleanup may remove the foreign address.
 	err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)})
 	if !errors.Is(err, addr.ErrForeign) || !strings.Contains(err.Error(), "ip addr del 192.0.2.10/32 dev eth0") {
 		t.Errorf("got %v, want ErrForeign with the command", err)
@@ -303,6 +310,7 @@ func TestForeignAddressIsNeverRemoved(t *testing.T) {
 		t.Error(err)
 	}
 	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32")
+	// Once the foreign address is gone, the Set can add the same IP itself.
 	h.RemoveAddress(t, iface, foreign)
 	h.apply(onEth0(vip4))
 	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32")
@@ -335,6 +343,7 @@ func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 	short := onEth0(vip4)
 	short.Lifetime = time.Minute
 	h.apply(short)
+	// Make the state file unwritable by moving its folder away. Apply must still refresh vip4, but must not add vip6.
 	folder := filepath.Dir(h.stateFile)
 	if err := os.Rename(folder, folder+".away"); err != nil {
 		t.Fatal(err)
@@ -361,6 +370,7 @@ func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 }
 
 func TestABrokenStateFileIsMovedAside(t *testing.T) {
+	// The files are empty, truncated, of an unknown schema version, and have an invalid prefix length.
 	for _, text := range []string{
 		"", "{", `{"schema":2}`, `{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`,
 	} {
@@ -371,6 +381,7 @@ func TestABrokenStateFileIsMovedAside(t *testing.T) {
 		if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err == nil || !strings.Contains(err.Error(), h.stateFile) {
 			t.Errorf("%q: cleanup gave %v, want an error that names the file", text, err)
 		}
+		// Cleanup only reports the file. A new Set renames it to NAME.refused, and starts without it.
 		h.set = h.openSet()
 		h.apply(onEth0(vip4))
 		h.wantAddresses(iface, "192.0.2.10/32")
@@ -425,7 +436,8 @@ func TestInvalidAddressesAreRejected(t *testing.T) {
 	h.wantAddresses(iface, "192.0.2.10/32")
 }
 
-// watch runs the Set and returns a function that waits for a change.
+// watch runs the Set, so that it follows the kernel's events. The returned function waits until the Set signals a change that Apply has not
+// made itself. Its argument only describes the expected event for the failure message.
 func (h *host) watch() func(event string) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())
@@ -454,12 +466,13 @@ func TestExternalChangesAreSignalled(t *testing.T) {
 		return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0
 	})
 	waitForChange := h.watch()
+	// First make several changes through Apply, none of which may be signalled: add both VIPs, change a lifetime, and remove vip6.
 	h.apply(onEth0(vip4), onEth0(vip6))
 	longer := onEth0(vip4)
 	longer.Lifetime = time.Minute
 	h.apply(longer, onEth0(vip6))
-	// This removes vip6. It must not be added again yet, because the Set might then mistake the pending removal event for an external
-	// change. That would only cause an extra Apply in production, but would fail this test.
+	// This removes vip6. The test must not add it again yet, because the Set might then mistake the pending event of this removal for an
+	// external change. In production, that would only cause an extra Apply, but it would fail this test.
 	h.apply(longer)
 	// Events arrive in order, so once this removal is signalled, the Set has handled all earlier events.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
@@ -488,8 +501,9 @@ func TestExternalChangesAreSignalled(t *testing.T) {
 	expiring := onEth0(vip4)
 	expiring.Lifetime = time.Second
 	h.apply(expiring)
+	// Wait until only the host's own address is left.
 	for len(h.Addresses(t, iface)) > 1 {
-		waitForChange("a VIP expired") // the signal may also be a late one from the link coming up, hence the loop
+		waitForChange("a VIP expired") // may also return for a late signal from the link coming up, which is why this is a loop
 	}
 }
 
@@ -595,7 +609,7 @@ func TestAThousandAddresses(t *testing.T) {
 	countAdditions := h.watchAdditions()
 	var all []addr.Address
 	for i := range count {
-		a := onEth0(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}))
+		a := onEth0(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})) // 198.51.0.0 + i
 		a.Lifetime = time.Hour
 		all = append(all, a)
 		if len(all)%step == 0 {
@@ -611,6 +625,7 @@ func TestAThousandAddresses(t *testing.T) {
 	if yields < count/step {
 		t.Errorf("yielded %d times, want %d", yields, count/step)
 	}
+	// Removing all addresses must yield too, at least once for every 100 addresses.
 	yields = 0
 	h.apply()
 	if yields < count/100 || len(h.Addresses(t, iface)) != 0 {
@@ -653,6 +668,7 @@ func (h *host) watchAdditions() (count func() int) {
 
 func TestSysctls(t *testing.T) {
 	h := newHost(t)
+	// ensureSysctls calls EnsureSysctls in the host's namespace, and returns the result for each kernel setting by its name.
 	ensureSysctls := func() map[string]addr.Sysctl {
 		t.Helper()
 		found := map[string]addr.Sysctl{}
@@ -668,6 +684,7 @@ func TestSysctls(t *testing.T) {
 		}
 		return found
 	}
+	// Start with wrong values. The first call must correct all settings, and the second call must change nothing.
 	h.Sysctl(t, "net/ipv4/conf/all/promote_secondaries", "0")
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/promote_secondaries", "0")
 	for key, s := range ensureSysctls() {
@@ -759,8 +776,8 @@ func TestSysctlsRejectInvalidInterfaceNames(t *testing.T) {
 // The kernel acknowledges a new IPv6 address before it accepts packets for it. Apply must wait for the local route, because its caller
 // announces the address right away.
 //
-// In the second pass, the loopback interface already has the addresses, as it does while connections drain after a VIP has moved.
-// Apply must still wait for eth0, which does not receive neighbour solicitations for the address until then.
+// In the second pass, the loopback interface already has the addresses. That is also the case while connections drain after a VIP has
+// moved. Apply must still wait for the local route of eth0, because eth0 receives no neighbour solicitations for an address before that.
 func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds, count = 20, 50

@@ -34,13 +34,13 @@ func runChild(stateFile string) error {
 	}
 	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	var all []addr.Address
-	v4, v6 := vip4, vip6
+	v4, v6 := vip4, vip6 // 192.0.2.10 and 2001:db8::10
 	for range 20 {
 		v4, v6 = v4.Next(), v6.Next()
 		all = append(all, onEth0(v4), onEth0(v6))
 	}
 	for {
-		// Arbitrary, overlapping subsets of the 40 addresses. Applying the same list twice refreshes it.
+		// Apply arbitrary, overlapping subsets of the 40 addresses. Applying the same list twice refreshes its addresses.
 		for _, desired := range [][]addr.Address{all, all, all[:10], nil, all[5:30], all[20:]} {
 			if err := set.Apply(desired); err != nil {
 				return err
@@ -58,6 +58,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	for round := range rounds {
 		// Run this test binary as the child in that namespace, and kill it after 5 to 64 ms.
 		h.KillAfter(t, childStateEnv, h.stateFile, time.Duration(5+random.IntN(60))*time.Millisecond)
+		// Check the addresses that the child has left on eth0 (iface), apart from the two permanent ones.
 		for _, p := range h.Addresses(t, iface) {
 			if p == host4 || p == host6 {
 				continue
@@ -67,19 +68,20 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				t.Errorf("%s is in the kernel and not in the state file", p)
 			}
 		}
+		// The rounds take turns in what happens to those addresses. In the first two cases, only the permanent addresses may remain.
 		switch round % 3 {
-		case 0:
+		case 0: // Cleanup removes them; h.Do calls it inside the namespace
 			if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err != nil {
 				t.Fatal(err)
 			}
 			h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
-		case 1: // a new process that wants no addresses
+		case 1: // a new process, which wants no addresses, removes them
 			set := h.openSet()
 			if err := set.Apply(nil); err != nil {
 				t.Fatal(err)
 			}
 			h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
-		default: // leave the addresses for the next child process
+		default: // they stay for the next child process
 		}
 	}
 	if leftovers == 0 {

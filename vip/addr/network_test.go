@@ -45,6 +45,7 @@ func newUplink(t *testing.T) uplink {
 	}
 	u := uplink{&host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}, router}
 	u.set = u.openSet()
+	// This is the administrator's default route. It needs the flag "onlink", because the host has no address in the router's subnet.
 	route := &netlink.Route{
 		LinkIndex: n.Link(t, iface).Attrs().Index, Gw: router4.Addr().AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 		Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
@@ -76,6 +77,7 @@ func (u uplink) routes(family int) []string {
 	return list
 }
 
+// wantRoutes checks the result of routes. when describes the situation for the failure message.
 func (u uplink) wantRoutes(when string, family int, want ...string) {
 	u.t.Helper()
 	if got := u.routes(family); !slices.Equal(got, want) {
@@ -96,6 +98,7 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 		for _, vip := range []netip.Addr{publicVIP4, publicVIP6} {
 			connect(t, u.router, u.Namespace, vip)
 		}
+		// Connect from the client behind the router, which the host can reach only through its default route.
 		if from := connectFrom(t, remoteClient4, u.router, u.Namespace, publicVIP4); from != remoteClient4 {
 			t.Errorf("reached from %s, want %s", from, remoteClient4)
 		}
@@ -150,11 +153,13 @@ func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 	moved, remaining := onEth0(publicVIP4), onEth0(publicVIP4.Next())
 	moved.Bits, remaining.Bits = 29, 29
 	u.apply(moved, remaining)
+	// The first VIP moves away: it is put on the loopback interface, and removed from the uplink.
 	u.AddAddress(t, "lo", netip.PrefixFrom(publicVIP4, 32))
 	u.apply(remaining)
 	if from := connect(t, u.Namespace, u.router, router4.Addr()); from != remaining.IP {
 		t.Errorf("the host connects from %s, want %s", from, remaining.IP)
 	}
+	// Its connections have ended, and the second VIP moves away too. The route must stay as long as that VIP is on the loopback interface.
 	u.RemoveAddress(t, "lo", netip.PrefixFrom(publicVIP4, 32))
 	u.AddAddress(t, "lo", netip.PrefixFrom(remaining.IP, 32))
 	u.apply()
@@ -163,8 +168,8 @@ func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 	u.wantRoutes("after draining", netlink.FAMILY_V4, "default")
 }
 
-// A host that loses its own address, for example when a DHCP lease expires, cannot respond on a /32 VIP unless it has another route.
-// With arp_ignore=2, even a route is not enough. An empty reason means that the VIP is reachable.
+// A host can lose its own address, for example when a DHCP lease expires. It then cannot respond on a /32 VIP, unless it has another route.
+// With arp_ignore=2, even a route is not enough. UnreachableReason must explain both cases, and return "" if the VIP is reachable.
 func TestUnreachableReason(t *testing.T) {
 	h := newHost(t, host4) // The host has 192.0.2.2/24, and vip4 is 192.0.2.10.
 	wantReason := func(when, want string) {
@@ -200,6 +205,7 @@ func TestUnreachableReason(t *testing.T) {
 func TestLoopbackVIPIsNotUsedInARPRequests(t *testing.T) {
 	u := newUplink(t)
 	u.apply(addr.Address{IP: publicVIP4, Interface: "lo"})
+	// Send any packet to the router, so that the host has to ask for the router's MAC address.
 	err := u.Do(func() error {
 		const discardPort = 9
 		conn, err := net.Dial("udp", netip.AddrPortFrom(router4.Addr(), discardPort).String())

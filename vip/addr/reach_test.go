@@ -36,6 +36,7 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 			if hostAddresses == nil {
 				return
 			}
+			// Connect in the other direction, from the host to the client, and check the source address.
 			for own, to := range map[netip.Prefix]netip.Prefix{host4: client4, host6: client6} {
 				if got := connect(t, h.Namespace, client, to.Addr()); got != own.Addr() {
 					t.Errorf("the host connects from %s, want %s", got, own.Addr())
@@ -51,6 +52,7 @@ func connect(t *testing.T, client, server *netns.Namespace, ip netip.Addr) netip
 	return connectWith(t, &net.Dialer{Timeout: waitTimeout}, client, server, ip)
 }
 
+// connectWith is like connect, but uses the given dialer. Do runs a function inside a network namespace.
 func connectWith(t *testing.T, dialer *net.Dialer, client, server *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
 	var listener net.Listener
@@ -74,6 +76,7 @@ func connectWith(t *testing.T, dialer *net.Dialer, client, server *netns.Namespa
 	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 }
 
+// addLinkRoute adds a route that reaches the subnet directly through the host's interface.
 func (h *host) addLinkRoute(to netip.Prefix) {
 	h.t.Helper()
 	network := &net.IPNet{IP: to.Addr().AsSlice(), Mask: net.CIDRMask(to.Bits(), to.Addr().BitLen())}

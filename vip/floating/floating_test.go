@@ -17,14 +17,13 @@ func advance(d time.Duration) {
 	synctest.Wait()
 }
 
-// provider is a fake hosting provider. An Assigner calls its hook to have a virtual IP address (VIP) routed to this host. provider
-// records the second at which each call started.
+// provider is a fake hosting provider. An Assigner calls the provider's hook to have a virtual IP address (VIP) routed to this host.
 type provider struct {
 	began time.Time
 
 	mu   sync.Mutex
-	err  error
-	runs []int
+	err  error // what the hook returns
+	runs []int // for each run of the hook, the seconds since began
 }
 
 func (p *provider) hook(context.Context, string) error {
@@ -81,7 +80,7 @@ func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
 	})
 }
 
-// A successful hook runs again after 10 s, and then every 5 minutes. Recheck restarts this schedule after 2 s.
+// A successful hook runs again after 10 s, and then every 5 minutes. Recheck restarts this schedule, with a first run 2 s later.
 func TestASuccessfulHookIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &provider{began: time.Now()}
@@ -126,15 +125,15 @@ func TestBlockedHookIsCanceledAndDelaysNoOtherVIP(t *testing.T) {
 	})
 }
 
-// fakeGroup has one other host, b, which owns the VIP web. A Watcher polls b to learn whether the provider routes the VIP to b yet.
-// Until then, traffic may still arrive at this host, which must accept it.
+// fakeGroup is a group with one other host, b, which owns the VIP web. A Watcher polls b to learn whether the provider routes the VIP to b
+// yet. Until then, the VIP's traffic may still arrive at this host, so the Watcher calls Accept to let this host take that traffic.
 type fakeGroup struct {
 	mu       sync.Mutex
-	term     uint32 // increases each time the VIP is taken
-	noHook   bool
+	term     uint32   // increases each time the VIP is taken
+	noHook   bool     // b has no hook configured
 	response response // the result of FetchAssignments
-	polls    int
-	accepted int
+	polls    int      // counts the calls of FetchAssignments
+	accepted int      // counts the calls of Accept
 }
 
 func (g *fakeGroup) locked(do func()) {
@@ -180,12 +179,14 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 			}
 			g.term++ // b has lost the VIP and taken it again
 		})
+		// The confirmation was for the previous term, so it must not count any longer.
 		wantAssignments(t, w.Assignments(), Assignment{VIP: "web", Owner: "b", State: Assigning})
 	})
 }
 
 // Await waits until the owner's hook has succeeded at least once, or until the timeout of one minute.
 func TestAwait(t *testing.T) {
+	// The owner's hook is failing at present, but Confirmed says that it has succeeded before.
 	confirmed := response{assignments: []Assignment{{VIP: "web", Owner: "b", State: Failing, Confirmed: true}}}
 	for name, c := range map[string]struct {
 		group        *fakeGroup

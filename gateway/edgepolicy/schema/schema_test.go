@@ -78,7 +78,7 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 		if n == nil {
 			return
 		}
-		prunesNull := !n.Nullable && path != "spec"
+		prunesNull := !n.Nullable && path != "spec" // only the fields inside spec must be nullable
 		canHaveFields := n.Type == objectType || n.Type == anyType
 		isMap := n.AdditionalProperties != nil // a map accepts any key
 		prunesUnknownFields := canHaveFields && !n.PreservesUnknown && !isMap

@@ -8,8 +8,9 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter. The values are arbitrary. From becomes "source": the
-// kind, namespace and name of the canary's object, followed by its Service and port.
+// TestPushedJSON checks the JSON that the proxy receives for the filter. The values are arbitrary. Session names a sticky cookie, and Mark
+// identifies the canary in that cookie's values. From is encoded as "source", which holds the kind, namespace and name of the canary's
+// object, followed by its Service and port. The last two are empty here.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Session: "route", List: []Canary{{
 		CanaryRule: claim.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
@@ -21,7 +22,8 @@ func TestPushedJSON(t *testing.T) {
 			`"mark":"ab","source":["Ingress","shop","new","",""]}]}`)
 }
 
-// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
+// filtertest.Hostile feeds injection attempts to the parser of each annotation. The parser may accept only values that match the
+// annotation's regular expression in grammars.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"canary":                   filtertest.Boolean,

@@ -1,9 +1,15 @@
--- Tests how a configuration update is applied to the shared dicts. fixture.record(op, key, value) encodes one record.
--- The operations are: B stores an object's body under its hash, P points a name at a hash, R commits the revision,
--- D deletes a pointer, and X drops a body. For example, the dict stores a host as "host/a" = <hash> and "body/<hash>" = <content>,
--- where "host" is the pointer's kind.
--- applier:apply_record(op, key, value) applies one record, and applier:apply_records(text) applies a string of encoded records.
--- Both return true, or nil and an error code.
+-- Tests how a configuration update is applied to the shared dicts. The dict stores each object in two entries. For a host, the "pointer" is
+-- "host/a" = <hash>, and the "body" is "body/<hash>" = <content>. The part of a pointer before the slash is its kind.
+--
+-- An update is a sequence of records. fixture.record(op, key, value) encodes one record, with one of these operations:
+--   B  stores a body under its hash
+--   P  points a name at a hash
+--   R  commits the revision
+--   D  deletes a pointer, after the commit
+--   X  drops a body, after the commit
+--
+-- applier:apply_record(op, key, value) applies one record, and applier:apply_records(text) applies a string of encoded records. Both return
+-- true, or nil and an error code.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 
@@ -47,9 +53,9 @@ describe("apply", function()
     for name, fields in pairs(invalid_records) do
         it("refuses " .. name, function()
             local applier, dict = new_applier()
-            local ok, kind = applier:apply_record(fields[1], fields[2], fields[3])
+            local ok, error_code = applier:apply_record(fields[1], fields[2], fields[3])
             assert.is_nil(ok)
-            assert.equal("record", kind)
+            assert.equal("record", error_code)
             assert.same({}, dict.values)
         end)
     end
@@ -65,18 +71,18 @@ describe("apply", function()
         local applier = new_applier()
         -- The special key "schema" carries the version of the data format instead of a body. The current version is 1.
         assert.is_true(applier:apply_record("B", "schema", "1"))
-        local _, kind = applier:apply_record("B", "schema", "2")
-        assert.equal("schema", kind)
+        local _, error_code = applier:apply_record("B", "schema", "2")
+        assert.equal("schema", error_code)
     end)
 
     it("rolls back the added bodies when the dict runs out of memory", function()
         local applier, dict = new_applier(120) -- enough bytes for the first body, but not for the second
         dict.values["host/a"] = HASH_2
-        local ok, kind = applier:apply_records(fixture.record("B", HASH_1, "x")
+        local ok, error_code = applier:apply_records(fixture.record("B", HASH_1, "x")
             .. fixture.record("B", fixture.hash(3), ("y"):rep(99)))
         assert.is_nil(ok)
-        assert.equal("memory", kind)
-        applier:undo()
+        assert.equal("memory", error_code)
+        applier:undo() -- must remove the first body, and keep what the dict had before
         assert.same({ ["host/a"] = HASH_2 }, dict.values)
     end)
 end)

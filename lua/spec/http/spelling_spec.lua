@@ -3,18 +3,20 @@
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 
---- The data for a fake ngx.re.find. For each regex in these tests, a function returns the { first, last } positions of its groups.
+--- The data for a fake ngx.re.find. These tests use two regexes. For each of them, a function imitates the regex: it returns the { first,
+-- last } positions of each capture group, or nil if the text does not match.
 local GROUPS = {
     ["/mq(/|$)(.*)"] = function(text)
-        -- Each "()" captures a position: after "/mq", after the optional slash, and after the whole text.
-        local slash, rest, last = text:match("^/mq()/?().*()$")
-        if not slash then
+        -- In a Lua pattern, "()" captures a position. For "/mq/a", the three positions are 4 (after "/mq"), 5 (after the optional slash)
+        -- and 6 (after the whole text).
+        local after_mq, after_slash, after_text = text:match("^/mq()/?().*()$")
+        if not after_mq then
             return nil
         end
-        local has_slash = rest > slash
-        local ends_after_mq = last == slash
+        local has_slash = after_slash > after_mq
+        local ends_after_mq = after_text == after_mq
         if has_slash or ends_after_mq then
-            return { { slash, rest - 1 }, { rest, last - 1 } }
+            return { { after_mq, after_slash - 1 }, { after_slash, after_text - 1 } }
         end
     end,
     ["/(.*)"] = function(text) return { { 2, #text } } end,
@@ -31,7 +33,8 @@ local function re_find(text, regex, _, _, group)
 end
 
 describe("the path of a rewrite", function()
-    -- Rewrite a request, given its raw target and nginx's decoded path. The result is nil if nginx's own encoding can be used.
+    -- Rewrite a request, given its raw target and nginx's decoded path. `parts` is the rewrite target. Its default is "/$2", which removes
+    -- the prefix "/mq". The result is nil if nginx's own encoding can be used.
     local function rewrite_path(target, path, parts)
         -- A table of captures also holds the regex that produced them, so that it can be run again on the raw path.
         local captures = { [rewrite.PATTERN] = "/mq(/|$)(.*)" }
@@ -70,17 +73,19 @@ describe("the path of a rewrite", function()
     end)
 
     it("encodes the literal parts of the rewrite as nginx does, and stops at the query", function()
+        -- The rewrite target is "/n w/$2/c<?d$2". The space and the "<" must be encoded, and the query "?d$2" is not part of the path.
         assert.equal("/n%20w/a%2Fb/c%3C", rewrite_path("/mq/a%2Fb", "/mq/a/b", { "/n w/", 2, "/c<?d", 2 }))
+        -- The rewrite target "$2" has no leading slash, so one is added.
         assert.equal("/a%2Fb", rewrite_path("/mq/a%2Fb", "/mq/a/b", { 2 }))
     end)
 
     it("can also be encoded for a Location header", function()
-        local function write(target, path)
+        local function location_for(target, path)
             local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) } -- group 1 is the path without its first slash
             return spelling.rewrite_for_redirect({ "/", 1 }, captures, target, path, re_find)
         end
-        assert.equal("/x", write("/x", "/x"))
-        assert.equal("/a%20b%0D%0A", write("/a%20b%0d%0a", "/a b\r\n"))
-        assert.equal("/a%2fb", write("/a%2fb", "/a/b"))
+        assert.equal("/x", location_for("/x", "/x"))
+        assert.equal("/a%20b%0D%0A", location_for("/a%20b%0d%0a", "/a b\r\n"))
+        assert.equal("/a%2fb", location_for("/a%2fb", "/a/b"))
     end)
 end)

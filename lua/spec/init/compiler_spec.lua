@@ -8,7 +8,8 @@ local compiler = require "headgate.init.compiler"
 ffi.cdef [[int spec_call(int, int, int, int, int, int, int, int) asm("getpid");]]
 local C = ffi.C
 
--- Return value < bounds[at]. The ten variables and the C call only serve to occupy all registers during the comparison.
+-- Return whether value < bounds[at]. The arrays `from` and `to`, the ten variables and the C call only serve to occupy all registers during
+-- that comparison.
 local function is_below(from, to, bounds, at, value)
     local a, b, c, d, e = from[0], from[1], from[2], from[3], from[4]
     local f, g, h, i, j = from[5], from[6], from[7], from[8], from[9]

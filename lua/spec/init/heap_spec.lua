@@ -1,8 +1,10 @@
 local heap = require "headgate.init.heap"
 
--- heap.lua adapts LuaJIT's GC pause, which is the heap size that starts a collection, in percent of the live data.
--- It uses 108 while many configuration objects are decoded, and otherwise 300 for a small heap and 160 for a large heap.
--- tick() runs once per second. "Many" is at least 500 objects since the last tick, and a heap is large from about 8 MiB.
+-- heap.lua adapts LuaJIT's GC pause, which is the heap size that starts a collection, in percent of the live data. The tuner's tick() runs
+-- once per second, and chooses one of three pauses:
+--   108 if at least 500 configuration objects were decoded since the last tick;
+--   300 otherwise, if the heap is smaller than 8 MiB;
+--   160 otherwise.
 describe("heap", function()
     local decoded_objects, heap_kib, gc_settings, tuner
 
@@ -11,7 +13,7 @@ describe("heap", function()
         heap_kib = 1000
         gc_settings = {}
         tuner = heap.new({
-            built = function() return decoded_objects end,
+            built = function() return decoded_objects end, -- how many objects have been decoded so far
             -- A fake collectgarbage, which records the settings and counts how often one is changed.
             collect = function(option, value)
                 if option == "count" then
@@ -27,11 +29,12 @@ describe("heap", function()
     end)
 
     it("lowers the pause while many objects are decoded, and raises it afterwards", function()
+        -- start() has set the collector's speed (setstepmul), and the pause for a small heap.
         assert.same({ setstepmul = 400, setpause = 300, calls = 2 }, gc_settings)
         decoded_objects = 600
         tuner:tick()
         assert.equal(108, gc_settings.setpause)
-        heap_kib = 20000
+        heap_kib = 20000 -- a large heap makes no difference while objects are being decoded
         decoded_objects = 1200
         tuner:tick()
         assert.equal(108, gc_settings.setpause)

@@ -14,8 +14,8 @@ local function source(service)
     return { "HTTPRoute", "shop", "web", service, "80" }
 end
 
--- A host's rules are split into "pages", which are stored separately so that an update decodes only the changed pages.
--- This builds a page with one rule that leads to a Service.
+-- A host's rules are split into "pages", which are stored separately so that an update decodes only the changed pages. This function builds
+-- a page with one rule, which sends a path to a Service. `kind` is "prefix", "exact" or "regex".
 local function page(kind, path, service)
     return {
         rules = { { type = kind, path = path, regex = { path }, to = { 1 } } }, -- `to` has indexes into `routes`
@@ -53,6 +53,7 @@ describe("the hosts of a Gateway's listener", function()
             dict = dict, meta = fixture.dict(), counters = fixture.counters(), report = report,
             decode = fixture.decode,
         })
+        -- `hosts` is the worker's cache of decoded hosts. The builder decodes the pages, and the test counts how often it does.
         hosts = worker_state:kind("host", rule_hosts.builder({
             route = router.build_route, dict = dict, decode = function(text)
                 decode_count = decode_count + 1
@@ -61,6 +62,7 @@ describe("the hosts of a Gateway's listener", function()
         }))
         -- Every regex match fails with PCRE's error "match limit".
         test_router = router.new({ hosts = hosts, re_find = function() return nil, nil, "match limit" end })
+        -- Each page is named after the Service to which it leads. At first, the host sends /a to "old", and all other paths to "root".
         store_object("old", page("prefix", "/a", "old"))
         store_object("new", page("prefix", "/a", "new"))
         store_object("root", page("prefix", "", "root")) -- the empty prefix matches every path
@@ -84,11 +86,12 @@ describe("the hosts of a Gateway's listener", function()
     end)
 
     it("keep their indexes only while no path changes", function()
-        -- host.prefix is the lookup table of the path prefixes.
+        -- host.prefix is the host's index of path prefixes. An update that changes only a backend must reuse that very table.
         local function index() return test_router:host_on(LISTENER, "a.test", config_version).prefix end
         local first = index()
         update_host("2", { "new", "root" })
         assert.equal(first, index())
+        -- If a path or its type changes, the index must be built again.
         store_object("moved", page("prefix", "/b", "moved"))
         update_host("3", { "moved", "root" })
         assert.same({ "root", "moved" }, { backend_for("/a"), backend_for("/b/c") })
@@ -98,6 +101,7 @@ describe("the hosts of a Gateway's listener", function()
     end)
 
     it("switch to the new version if an update removes a page during decoding", function()
+        -- Imitate an update that arrives just when the worker wants to read the page "old", and that has removed that page.
         function dict:get(key)
             if key == "body/old" then
                 update_host("2", { "new", "root" })
@@ -116,6 +120,7 @@ describe("the hosts of a Gateway's listener", function()
         worker_state.meta:safe_set("deletes", 1) -- tells the workers that an object was deleted
         assert.is_nil(hosts:get(id, config_version + 1))
         assert.is_nil(hosts:get(id, config_version + 2))
+        -- last() returns the deleted host to requests that were already routed to it. sweep() frees it.
         assert.equal(host, hosts:last(id))
         worker_state:sweep()
         assert.is_nil(hosts:last(id))
@@ -135,6 +140,7 @@ describe("the hosts of a Gateway's listener", function()
     end)
 
     it("match nothing if an older release decodes them as Ingress hosts", function()
+        -- build_host is the builder for Ingress hosts, which an older release would apply to this JSON.
         assert.is_nil(test_router:match(router.build_host(page("prefix", "", "root")), "/"))
     end)
 
@@ -142,6 +148,7 @@ describe("the hosts of a Gateway's listener", function()
         function dict.get_keys() error("listing all keys stalls the workers of a large site") end
         local listeners = { covering = function() return { [LISTENER] = true } end } -- the listeners that match a hostname
         local has_label = rule_hosts.label_finder({ state = worker_state, hosts = hosts, listeners = listeners })
+        -- A label identifies the metrics of one route, or without a source, those of the host itself. Only "old" is in use.
         assert.is_true(has_label("a.test", label("a.test", source("old"))))
         assert.is_true(has_label("a.test", label("a.test")))
         assert.is_false(has_label("a.test", label("a.test", source("new"))))

@@ -1,8 +1,10 @@
 local pcre = require "headgate.ffi.pcre"
 local regex_time = require "headgate.route.regex_time"
 
--- regex_time limits the regex matching of a request to 10 ms of CPU time. A short subject first gets a fast run with a low step limit.
--- A long subject, or one that hits that limit, gets an interruptible run, in which PCRE callouts "(?C)" check the time.
+-- regex_time limits the regex matching of a request to 10 ms of CPU time. It runs a regex in one of two ways:
+--   A fast run has a low limit on PCRE's steps. It is tried first if the subject is short.
+--   An interruptible run has PCRE callouts, "(?C)", which check the time. It is for a long subject, or if the fast run hits its limit.
+--
 -- The CPU clock is expensive to read, so the 10 ms start only after the request has spent 1 ms of wall time in regexes.
 --
 -- limiter.run(subject, pattern, options) returns the compiled regex and the number of captures, nil without a match, or nil and an error.
@@ -18,8 +20,9 @@ describe("regex_time", function()
         fake.wall = fake.wall + ms + fake.wait
     end
 
-    -- A fast run takes fake.run ms. An interruptible run makes fake.callouts callouts, each after 0.25 ms.
-    -- fake.ran and fake.interruptible record the regex of the last fast run and of the last interruptible run.
+    -- Return a fake regex engine, whose behaviour the table `fake` controls. Compiling takes fake.compile ms. A fast run takes fake.run ms,
+    -- and returns fake.result. An interruptible run makes fake.callouts callouts, each after 0.25 ms. A callout asks may_continue whether
+    -- time is left. fake.ran and fake.interruptible record the regex of the last fast run and of the last interruptible run.
     local function fake_pcre(may_continue)
         return {
             compile = function(pattern, options)
@@ -82,16 +85,18 @@ describe("regex_time", function()
         local regex, err = limiter.run(LONG_SUBJECT, "p", "jo")
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
-        assert.equal(1 + 10, fake.cpu)
-        assert.is_nil(fake.ran)
+        assert.equal(1 + 10, fake.cpu) -- 1 ms before the CPU clock starts, and then the limit of 10 ms
+        assert.is_nil(fake.ran) -- there was no fast run
     end)
 
     it("repeats a fast run as an interruptible run when it hits the step limit", function()
         fake.result = MATCH_LIMIT
         local regex, count = limiter.run("/path", "a*b", "ajo")
         assert.equal(1, count)
-        -- A fast run may compare 1,500,000 bytes. One step of this pattern may compare 2 * 256 + 3 bytes, which allows 2,912 steps.
+        -- A fast run may compare 1,500,000 bytes, and its subject has at most 256. One step may scan the subject once, plus once for each
+        -- repeat such as "a*", and the pattern itself. That is 2 * 256 + 3 bytes here, which allows 2,912 steps.
         assert.equal("(*LIMIT_MATCH=2912)a*b", fake.ran.pattern)
+        -- The interruptible run has the callouts, and a recursion limit that protects the worker's stack.
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
     end)
 
@@ -116,12 +121,12 @@ describe("regex_time", function()
     end)
 
     it("does not count compiling", function()
-        fake.run, fake.compile = 0.005, 3
+        fake.run, fake.compile = 0.005, 3 -- 1,000 runs take 5 ms in total, but compiling takes 3 s
         assert.equal(1000, runs_until_error())
     end)
 
     it("does not count time spent waiting for a CPU", function()
-        fake.run, fake.wait, fake.callouts = 0.005, 50, 4
+        fake.run, fake.wait, fake.callouts = 0.005, 50, 4 -- each step takes 50 ms of extra wall time, but no extra CPU time
         assert.equal(1000, runs_until_error())
         assert.is_table((limiter.run(LONG_SUBJECT, "p", "jo")))
     end)

@@ -16,12 +16,12 @@ describe("a tally", function()
         assert.equal(2, tally(dict, "x", 10))
         clock.at = clock.at + 1
         assert.equal(1, tally(dict, "x", 10))
-        assert.equal(1, tally(dict, "y"))
+        assert.equal(1, tally(dict, "y")) -- the TTL is optional
     end)
 
     it("keeps counting in a full dict, but creates no new counter", function()
         tally(dict, "x")
-        dict.full = true
+        dict.full = true -- makes the fake dict refuse new keys
         assert.equal(2, tally(dict, "x"))
         assert.is_nil(tally(dict, "y"))
         assert.is_nil(dict:get("y"))

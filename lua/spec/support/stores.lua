@@ -9,7 +9,7 @@ local _M = {}
 function _M.dict(now, max_entries)
     local dict = {}
     local entries = {}
-    local size = 0
+    local size = 0 -- the number of entries, including expired ones
 
     local function unexpired(key)
         local entry = entries[key]
@@ -76,7 +76,7 @@ function _M.dict(now, max_entries)
             return nil
         end
         if not entry.expires_at then
-            return 0
+            return 0 -- as in nginx, 0 means that the entry never expires
         end
         return entry.expires_at - now()
     end
@@ -106,7 +106,7 @@ function _M.dict(now, max_entries)
     end
 
     function dict:rpush(key, item)
-        self:safe_add(key, {})
+        self:safe_add(key, {}) -- creates the list unless it exists
         table.insert(entries[key].value, item)
         return self:llen(key)
     end

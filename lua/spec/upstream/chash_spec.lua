@@ -59,7 +59,7 @@ local function reference_ketama(peers)
         local hash = crowd.hash(key)
         local least = math.huge
         for _, point in ipairs(points) do
-            local distance = (point.position - hash) % 2 ^ 32
+            local distance = (point.position - hash) % 2 ^ 32 -- measured forwards, wrapping around the end of the ring
             if distance < least then
                 least = distance
                 out[i] = point.address
@@ -136,13 +136,13 @@ describe("consistent hash", function()
             for _, peer in ipairs(list) do
                 peer.blocked = random(3) == 1
             end
-            -- The first peer is always blocked, the second may be marked as tried below, and the third is always available.
+            -- The first peer is always blocked. The second is not, but may be marked as tried below. The third is always available.
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
             local tried -- the addresses that have already failed this request
             if random(2) == 1 then
                 tried = { [list[2].address] = true }
             end
-            local now = owners(ring, { tried = tried })
+            local after = owners(ring, { tried = tried })
             local receiver_count = 0 -- how many peers take over keys of the first peer
             local unavailable = {}
             for _, peer in ipairs(list) do
@@ -151,20 +151,21 @@ describe("consistent hash", function()
             end
             for i = 1, #KEYS do
                 if not unavailable[before[i]] then
-                    assert.equal(before[i], now[i])
+                    assert.equal(before[i], after[i])
                 else
-                    assert.is_false(unavailable[now[i]])
-                    if before[i] == list[1].address and not receivers[now[i]] then
-                        receivers[now[i]] = true
+                    assert.is_false(unavailable[after[i]])
+                    if before[i] == list[1].address and not receivers[after[i]] then
+                        receivers[after[i]] = true
                         receiver_count = receiver_count + 1
                     end
                 end
             end
-            local up = 0
+            local available_count = 0
             for _, is_unavailable in pairs(unavailable) do
-                up = up + (is_unavailable and 0 or 1)
+                available_count = available_count + (is_unavailable and 0 or 1)
             end
-            assert.is_true(receiver_count >= up * 0.6, receiver_count .. " of " .. up)
+            -- The keys of the first peer must spread over at least 60% of the available peers.
+            assert.is_true(receiver_count >= available_count * 0.6, receiver_count .. " of " .. available_count)
             -- The result must be the same as if the unavailable peers had been removed.
             local remaining = {}
             for _, peer in ipairs(list) do
@@ -172,7 +173,7 @@ describe("consistent hash", function()
                     remaining[#remaining + 1] = peer
                 end
             end
-            assert.same(owners(new_ring(remaining)), now)
+            assert.same(owners(new_ring(remaining)), after)
             assert.same(before, owners(ring, { any = true })) -- `any` also allows blocked peers
         end
     end)
@@ -193,7 +194,8 @@ describe("consistent hash", function()
     end)
 
     it("breaks ties by address", function()
-        -- A peer's first point depends on the sum of this hash and FNV-1a. Negating FNV-1a makes the first points of all peers collide.
+        -- The ring computes a peer's first point from the sum of two hashes of its address: the hash function that the caller passes, and
+        -- FNV-1a. The function below returns the negated FNV-1a. That sum is then always 0, so the first points of all peers collide.
         local function hash(s)
             local fnv_offset_basis, fnv_prime = 2166136261ULL, 16777619ULL
             local h = fnv_offset_basis
@@ -209,6 +211,7 @@ describe("consistent hash", function()
         local ties = 0
         for i = 1, one.count - 1 do
             assert.equal(one.points[i], other.points[i])
+            -- Both rings must give each point to the same peer, although they got their peers in opposite order.
             assert.equal(list[one.owners[i]], other.peers[other.owners[i]])
             ties = ties + (one.points[i] == one.points[i - 1] and 1 or 0)
         end
@@ -216,7 +219,7 @@ describe("consistent hash", function()
     end)
 
     it("spreads keys evenly", function()
-        -- Each number of peers has its own tolerance for the deviation from 400 keys per peer.
+        -- The test uses 400 keys per peer. For each number of peers, `allowed` is the tolerated deviation from 400, as a fraction.
         for n, allowed in pairs({ [2] = 0.1, [5] = 0.15, [20] = 0.2, [300] = 0.4 }) do
             local ring, count = new_ring(crowd.pods(n)), {}
             local keys = n * 400
@@ -318,17 +321,19 @@ describe("chash", function()
         local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
         local owner = algorithm:pick({ key = "a" })
         owner.blocked = true
-        owner.silence = ejections.PAUSED -- it has been silent for only a short time
+        owner.silence = ejections.PAUSED -- the peer has been silent for only a short time
         assert.equal(owner, algorithm:pick({ key = "a" }))
+        -- A request that has already tried the peer, and requests without a key, must avoid it.
         assert.not_equal(owner, algorithm:pick({ key = "a", tried = { [owner.address] = true } }))
         for _ = 1, 50 do
             assert.not_equal(owner, algorithm:pick({}))
         end
-        owner.silence = ejections.HUNG
+        owner.silence = ejections.HUNG -- the peer has been silent for too long
         assert.not_equal(owner, algorithm:pick({ key = "a" }))
     end)
 
     it("picks randomly within a key's subset of peers", function()
+        -- With subset = 3, each key has three peers, and each request picks one of them at random.
         local random = crowd.random()
         local list = crowd.pods(20)
         local options = crowd.options({ random = random, subset = 3 })
@@ -343,7 +348,7 @@ describe("chash", function()
             end
             return found, n
         end
-        local changed = 0
+        local changed = 0 -- how many keys had the removed peer, list[7], in their subset
         local fewer = new_balancer(without(list, 7), algorithm, options)
         for i = 1, 100 do
             local found, n = sample_subset(algorithm, "k" .. i)
@@ -372,7 +377,7 @@ describe("chash", function()
     end)
 end)
 
--- The last argument of chash.new, true, selects this ring.
+-- If the last argument of chash.new is true, it builds the same ring as ingress-nginx.
 describe("the ring of ingress-nginx", function()
     it("matches ingress-nginx, regardless of weights and of the previous ring", function()
         local peers = random_peers(crowd.random(), 5, 4)

@@ -39,6 +39,7 @@ describe("the client", function()
         local text = "HTTP/1.1 200 OK\r\nA: 1\r\nB:\r\na: \t2 \r\nContent-Length: 0\r\n\r\n"
         for packet_size = 1, #text do
             local response, kept_alive = call(text, packet_size)
+            -- Names are in lower case, and each has the list of its values. White space is removed before a value, but not after it.
             assert.same({ a = { "1", "2 " }, b = { "" }, ["content-length"] = { "0" } },
                 response.headers)
             assert.is_true(kept_alive)
@@ -46,6 +47,7 @@ describe("the client", function()
     end)
 
     it("keeps only the wanted headers", function()
+        -- The whole response arrives in one packet of up to 99 bytes. Only the header "ab" is wanted.
         local response = call("HTTP/1.1 204\r\nAb: 1\r\nAc: 2\r\n\r\n", 99,
             answer_head.wanted({ ab = true }))
         assert.same({ ab = { "1" } }, response.headers)
@@ -71,8 +73,8 @@ describe("the client", function()
             ["HTTP/1.1 200|Content-Length: 1||ab"] = false,
             ["HTTP/1.1 200||"] = false, -- the body ends only with the connection
             ["HTTP/1.0 204||"] = false,
-            ["HTTP/1.1 200|Content-Length: 0|Content-Length: 0||"] = false,
-            ["HTTP/1.1 200|Content-Length: 0x0||"] = false,
+            ["HTTP/1.1 200|Content-Length: 0|Content-Length: 0||"] = false, -- a repeated length
+            ["HTTP/1.1 200|Content-Length: 0x0||"] = false, -- a malformed length
             ["HTTP/1.1 200|Content-Length:||"] = false,
             ["HTTP/1.1 200|Content-Length: 0|Transfer-Encoding: chunked||"] = false,
             ["HTTP/1.1 204|Connection: a, Close||"] = false,
@@ -100,6 +102,7 @@ describe("the client", function()
         local MUTATIONS = { "", "\r", "\n", "\r\n", "\0", " ", ":", "\1", "7" } -- each is inserted, or replaces one byte
         for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
             local text = "HTTP/1.1 200 OK\r\nUser: ann\r\nSet-Cookie: a=1\r\n\r\n"
+            -- Damage the head in one or two random places.
             for _ = 1, random(2) do
                 local position = random(#text)
                 text = text:sub(1, position - 1) .. MUTATIONS[random(#MUTATIONS)] .. text:sub(position + random(0, 1))

@@ -16,7 +16,8 @@ local function digest(text)
     return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
 
---- Describe a cluster with `pods` peers, whose addresses are "blue:1", "blue:2" and so on. The weight is a number or "standby".
+--- Describe a cluster with `pods` peers. For the cluster "blue", their addresses are "blue:1", "blue:2" and so on. The weight is a number
+-- or "standby". A standby cluster serves only when the other clusters fail.
 local function cluster(name, weight, pods)
     local share = { name = name, weight = tonumber(weight), standby = weight == "standby" }
     share.peers = {}
@@ -26,6 +27,7 @@ local function cluster(name, weight, pods)
     return share
 end
 
+-- Return the cluster's name for a peer's address, such as "blue" for "blue:1". Return "none" if no peer was picked.
 local function cluster_of(address)
     return address and address:match("^%a+") or "none"
 end
@@ -48,11 +50,13 @@ local function new_gateway(settings, random)
     })
     local gateway = { clock = proxy.clock }
 
-    --- Replace the upstream's clusters. With a single cluster, the result is an ordinary upstream without the field `clusters`.
+    --- Replace the upstream's clusters with the arguments, which come from cluster(). With a single cluster, the result is an ordinary
+    -- upstream without the field `clusters`.
     function gateway.push(...)
         local shares = { ... }
         local pushed = setmetatable({ peers = {} }, { __index = settings })
-        -- Concatenate the peers of all clusters. If a peer is a NodePort, `pods` has the address of the pod behind it, and otherwise "".
+        -- Concatenate the peers of all clusters. `pods` is a parallel list. If a peer is a NodePort, its entry is the address of the pod
+        -- behind that NodePort. Otherwise, its entry is "".
         for _, share in ipairs(shares) do
             for i, address in ipairs(share.peers) do
                 table.insert(pushed.peers, address)
@@ -103,7 +107,8 @@ local function new_gateway(settings, random)
 end
 
 local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } }
--- The kinds of sticky sessions. sameEndpoints makes the cookies compatible with those of ingress-nginx, and clientIP is a timeout.
+-- The kinds of sticky sessions. sameEndpoints makes the cookies compatible with those of ingress-nginx. clientIP binds a session to the
+-- client's IP, and its value is the timeout in seconds.
 local STICKY = {
     ["a balanced cookie"] = { cookie = { name = "s", key = "secret" } },
     ["a persistent cookie"] = { cookie = { name = "s", key = "secret", persistent = true } },
@@ -123,6 +128,7 @@ describe("several clusters", function()
                 gateway.push(cluster("blue", 90, 1), cluster("green", 10, 9), cluster("new", 0, 3))
                 gateway.spread(625, counts) -- 10,000 requests in total
             end
+            -- Green must get its 10%, although it has more pods. "new" has the weight 0, and must get nothing.
             assert.near(1000, counts.green, 30)
             assert.equal(10000, counts.green + counts.blue)
         end)
@@ -130,6 +136,7 @@ describe("several clusters", function()
 
     it("move only the shifted part of the keys of a hash", function()
         local before, after = new_gateway(BY_URI), new_gateway(BY_URI)
+        -- Shifting 10% to green must move about 1,000 of 10,000 URIs, and must move them only to green.
         before.push(cluster("blue", 100, 3))
         after.push(cluster("blue", 90, 3), cluster("green", 10, 3))
         local moved = 0
@@ -143,7 +150,7 @@ describe("several clusters", function()
         assert.near(1000, moved, 200)
     end)
 
-    -- In panic mode, ejections are ignored because more than half of the peers are ejected.
+    -- In panic mode, ejections are ignored, because more than half of a cluster's peers are ejected. The cluster then keeps its share.
     it("decide on panic mode for each cluster", function()
         local gateway = new_gateway({})
         gateway.push(cluster("blue", 50, 20), cluster("green", 50, 1))
@@ -162,7 +169,7 @@ describe("several clusters", function()
         gateway.push(cluster("blue", 50, 2), cluster("empty", 50, 0), cluster("green", "standby", 1),
             cluster("new", 0, 2))
         assert.same({ blue = 20 }, gateway.spread(20))
-        gateway.eject("blue", 1)
+        gateway.eject("blue", 1) -- blue:2 is down already, so blue has no healthy peer left
         assert.same({ green = 20 }, gateway.spread(20))
         -- With no healthy peer left, the unhealthy peers are used. "new" gets no request, even after all other peers were tried.
         gateway.eject("green", 1)
@@ -180,7 +187,8 @@ describe("several clusters", function()
         assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
     end)
 
-    -- reconnectMs allows a retry on the same NodePort, where a new connection may reach another pod.
+    -- reconnectMs allows a retry on the same NodePort, where a new connection may reach another pod. Both peers of blue are down, so the
+    -- retry must go to green:1 again, although the request has already tried it.
     it("prefer a second connection to a healthy NodePort to a dead cluster", function()
         local gateway = new_gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
         gateway.push(cluster("blue", 50, 2), cluster("green", 50, 1))
@@ -192,7 +200,8 @@ describe("several clusters", function()
         gateway.push(cluster("blue", 99, 1), cluster("green", 1, 1), cluster("spare", "standby", 5))
         local runtime = gateway.upstream.runtime
         assert.equal(2, runtime.available_count) -- the number of usable peers
-        -- Fill blue's only peer, and then green's. The standby must not take the excess requests.
+        -- Each peer takes one request at a time. Once blue's only peer is full, green gets all requests. Once green's peer is full too, no
+        -- peer is picked. The standby must not take the excess requests.
         for i, expected in ipairs({ { green = 5 }, { none = 5 } }) do
             local peer = runtime.ready[i]
             assert.is_true(runtime:enter(peer)) -- takes the peer's only slot
@@ -212,18 +221,20 @@ describe("several clusters", function()
         assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
             assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
-            assert.equal(1, gateway.upstream.count)
+            assert.equal(1, gateway.upstream.count) -- blue's peer still counts, because the test header never lowers the count
         end
     end)
 
-    -- Five failures would normally eject green's only peer, and leave green 0 % of the traffic. Failed test requests do not count.
+    -- Five failures normally eject green's only peer, which leaves green 0% of the traffic. That happens for OTHER_CLIENT_IP, whose test
+    -- header is ignored. The failed test requests of TEST_CLIENT_IP must not count, so green must still get its 50%.
     it("keep the share of a cluster whose tries failed only for test requests", function()
         for ip, share in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
             local gateway = new_gateway({})
             gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
                 gateway.request({ header = "green", ip = ip })
-                gateway.upstream.runtime:failed("green:1", 502, "-", "") -- reports a try that got no response
+                -- Report a try that got no response. The arguments are the peer, the status, $upstream_header_time and the request's mark.
+                gateway.upstream.runtime:failed("green:1", 502, "-", "")
             end
             gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
             assert.near(share, gateway.spread(100).green or 0, 2)
@@ -248,7 +259,7 @@ describe("several clusters", function()
                 first[1] = gateway.upstream.clusters.by_name.blue
             end
         end
-        require("jit").flush() -- traces refer to the functions that they have called
+        require("jit").flush() -- compiled traces would keep the functions that they have called, and so the old clusters, alive
         collectgarbage()
         assert.is_true(first[1] == nil)
     end)
@@ -257,7 +268,8 @@ describe("several clusters", function()
         it("keep sessions by " .. name .. " when pods replace their NodePorts", function()
             local gateway, clients = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 3), cluster("green", 100, 3)
-            green.pods = blue.peers -- both clusters have the same pod addresses
+            -- Green's peers are NodePorts. The pods behind them have the same addresses as blue's pods, "blue:1" to "blue:3".
+            green.pods = blue.peers
             gateway.push(blue, green)
             for i = 1, 100 do
                 clients[i] = { ip = "client " .. i }
@@ -266,7 +278,8 @@ describe("several clusters", function()
                 assert.equal(address, (gateway.request(clients[i])))
                 clients[i].pod = peer.pod
             end
-            gateway.push({ peers = green.pods }) -- Blue is gone, so green's pods are now reached directly.
+            -- Blue is gone, so green's pods are now reached directly. Each session must stay on its pod.
+            gateway.push({ peers = green.pods })
             for _, client in ipairs(clients) do
                 assert.equal(client.pod, (gateway.request(client)))
             end
@@ -275,15 +288,17 @@ describe("several clusters", function()
         it("move no session by " .. name .. " to a pod with the same IP in another cluster", function()
             local gateway, client = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 1), cluster("green", 100, 1)
-            green.pods = blue.peers
+            green.pods = blue.peers -- the pod behind green's NodePort has the same address as blue's pod
             gateway.push(blue, green)
             gateway.request(client)
+            -- The session's peer disappears. The session must go to green's new peer, and not to blue's pod with the same address.
             gateway.push(blue, { name = "green", weight = 100, peers = { "green:2" } })
             assert.equal("green:2", (gateway.request(client)))
         end)
 
         it("keep sessions by " .. name .. " while a cluster is replaced", function()
             local gateway, clients = new_gateway(settings), {}
+            -- Start 100 new sessions, and return how many of them are in green.
             local function add_100_clients()
                 local on_green = 0
                 for _ = 1, 100 do
@@ -306,6 +321,7 @@ describe("several clusters", function()
                 local on_green = add_100_clients()
                 assert.near(weight, on_green, tolerance)
             end
+            -- Remove blue. The sessions in green must stay where they are.
             gateway.push(cluster("green", 100, 2))
             for _, client in ipairs(clients) do
                 local address = gateway.request(client)
@@ -321,7 +337,7 @@ describe("several clusters", function()
             local session_peer = gateway.request(client)
             gateway.push(cluster("blue", 0, 3), cluster("green", 100, 1))
             assert.equal(session_peer, (gateway.request(client)))
-            assert.equal(2, gateway.upstream.count) -- so the balancer allows a retry
+            assert.equal(2, gateway.upstream.count) -- the session's peer and green's peer, so the balancer allows a retry
             assert.equal("green:1", (gateway.request(client, { [session_peer] = true })))
             assert.equal(session_peer, (gateway.request(client))) -- one lost connection does not end the session
             gateway.eject("blue", 3)

@@ -29,7 +29,7 @@ var layerOrder = strings.Fields(`
 var forbiddenImports = map[string]string{
 	// The code that formats terminal output must not depend on Kubernetes types.
 	"cmd/headgate/text": "k8s.io",
-	// The converters do no I/O, so only cmd/ connects them to their input and output.
+	// The converters do no I/O, so they must not import the packages that do (migrationIO, below). Only cmd/ connects the two.
 	"migrate": migrationIO,
 	// The translator of one API, such as Ingress, depends neither on other translators nor on the stages that process its output.
 	"gateway/translate": "gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
@@ -127,7 +127,7 @@ func TestImports(t *testing.T) {
 
 // importViolation returns the reason why importer must not import the package, or "" if the import is allowed.
 func importViolation(importer, imported string) string {
-	path, inModule := strings.CutPrefix(imported, module+"/")
+	path, inModule := strings.CutPrefix(imported, module+"/") // for another module, path remains the whole import path
 	isOwnSubpackage := inFolder(path, importer)
 	for folder, forbidden := range forbiddenImports {
 		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !isOwnSubpackage {
@@ -135,7 +135,7 @@ func importViolation(importer, imported string) string {
 		}
 	}
 	if inModule {
-		if layerIndex(path) < layerIndex(importer) {
+		if layerIndex(path) < layerIndex(importer) { // a lower index is a higher layer
 			return "that goes against the order"
 		}
 		if inAnyFolder(importer, "gateway "+pureHelpers) && inFolder(path, "internal") && !inAnyFolder(path, pureHelpers) {

@@ -68,9 +68,9 @@ func TestFieldsWithoutJSONName(t *testing.T) {
 // modules or the standard library, which would take much longer, and so it ignores type errors.
 type typeLoader struct {
 	fset    *token.FileSet
-	sources map[string]goPackage
-	loaded  map[string]*types.Package
-	encoded []types.Type
+	sources map[string]goPackage      // the output of `go list` for each package of this module, by import path
+	loaded  map[string]*types.Package // the packages that are type-checked already, by import path
+	encoded []types.Type              // the types that were found to be encoded as JSON
 }
 
 func newTypeLoader() *typeLoader {
@@ -117,8 +117,8 @@ func (l *typeLoader) check(path string, syntax []*ast.File) *types.Package {
 	return checked
 }
 
-// These patterns recognize the code that encodes JSON. statefile stores values in JSON files, and group.Message is a JSON message between
-// hosts.
+// These patterns recognize the code that encodes JSON: a call, a struct tag with a name, and a generic function or type. The package
+// statefile stores values in JSON files, and group.Message is a JSON message between hosts.
 var (
 	encodingCall    = regexp.MustCompile(`^(json\.Marshal(Indent)?|statefile\.Save|(encoder|json\.NewEncoder\(.*\))\.Encode)$`)
 	jsonName        = regexp.MustCompile(`json:"\w`)
@@ -138,7 +138,8 @@ func encodedExpressions(node ast.Node) []ast.Expr {
 			return []ast.Expr{n.Index}
 		}
 	case *ast.Field:
-		// Hosts compare the values of their configuration keys as JSON. That includes the entries of a list, such as bgp.peers.
+		// A field with a mapstructure tag is a key of headgate.yaml. Hosts compare the values of those keys with each other as JSON. For a list,
+		// such as bgp.peers, the type of its entries is therefore encoded too.
 		if _, isList := n.Type.(*ast.ArrayType); isList && n.Tag != nil && strings.Contains(n.Tag.Value, "mapstructure:") {
 			return []ast.Expr{n.Type}
 		}
@@ -190,6 +191,7 @@ func fieldsWithoutJSONName(roots []types.Type) []*types.Var {
 	return unnamed
 }
 
+// isEncodedAsText reports whether a type has a method MarshalText. encoding/json then writes it as a string, and ignores its fields.
 func isEncodedAsText(named *types.Named) bool {
 	for method := range named.Methods() {
 		if method.Name() == "MarshalText" {

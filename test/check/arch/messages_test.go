@@ -19,6 +19,7 @@ const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxp
 // branch on that text. It should use the problem's structured fields: Reason, Effect and Missing.
 func TestNoCodeMatchesOnAMessage(t *testing.T) {
 	for _, f := range readMatchingFiles(t, isGo) {
+		// inAnyFolder takes a list of folders and files that are separated by white space.
 		if strings.HasSuffix(f.path, "_test.go") || inAnyFolder(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {
 			continue
 		}
@@ -67,6 +68,7 @@ func findMessageMatches(t *testing.T, source string) (lines []int) {
 		case *ast.Ident:
 			return messageVariables[e.Name]
 		case *ast.CallExpr:
+			// The result of a call such as strings.ToLower(p.Message) is a message too. qualifiedName returns "strings.ToLower" here.
 			return strings.HasPrefix(qualifiedName(e.Fun), "strings.") && slices.ContainsFunc(e.Args, isMessage)
 		}
 		return false

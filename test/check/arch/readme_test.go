@@ -91,7 +91,7 @@ func TestDocumentedPathsExist(t *testing.T) {
 		prose = fileToCreate.ReplaceAllString(prose, "")
 		for _, m := range codeSpan.FindAllStringSubmatch(prose, -1) {
 			for _, name := range expandBraces(m[1]) {
-				found := true
+				found := true // stays true for a name of neither form, which is not checked
 				if pathFromRoot.MatchString(name) {
 					matches, _ := filepath.Glob(filepath.Join("..", "..", "..", name)) // pathFromRoot only matches valid glob patterns
 					found = len(matches) > 0
@@ -143,6 +143,7 @@ func fencedCodeBlocks(text string) []string {
 	return inside
 }
 
+// stripCodeBlocks returns a Markdown text without its fenced code blocks, which leaves the parts at the even indexes.
 func stripCodeBlocks(text string) string {
 	parts := strings.Split(text, "\n```")
 	var outside []string

@@ -61,7 +61,7 @@ type conventionViolation struct {
 // findViolations checks a Go file against three conventions:
 //   - There are no init functions.
 //   - A call of time.Sleep or SkipNow has a comment with its reason, on the same line or on the line above.
-//   - Pure packages (gateway/ and its helpers, which only compute) do not read the clock or call retry.Sleep.
+//   - Pure packages, which only compute, do not read the clock or call retry.Sleep. They are gateway/ and the packages in pureHelpers.
 func findViolations(fset *token.FileSet, f *ast.File) []conventionViolation {
 	var found []conventionViolation
 	report := func(n ast.Node, message string) {
@@ -127,7 +127,7 @@ func linesWithComments(fset *token.FileSet, f *ast.File) map[int]bool {
 func TestFindViolations(t *testing.T) {
 	for _, c := range []struct {
 		name, file, source string
-		want               int
+		want               int // the number of violations
 	}{
 		{"init", "sync/x/x.go", "package x\nfunc init() {}", 1},
 		{"method called init", "sync/x/x.go", "package x\ntype T int\nfunc (T) init() {}", 0},

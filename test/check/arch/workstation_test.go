@@ -20,8 +20,9 @@ var (
 	linuxLibrary = regexp.MustCompile(`netlink|nftables|procfs|systemd|mdlayher`)
 )
 
-// Compiling for macOS takes minutes, so only `make test-matrix` does it. This test finds the usual mistake in a second: a workstation
-// command imports, directly or not, a package that uses Linux's system calls.
+// The build for macOS has only the commands that an administrator runs on a workstation. Compiling it takes minutes, so only `make
+// test-matrix` does that. This test finds the usual mistake in a second: such a command imports, directly or not, a package that uses
+// Linux's system calls.
 func TestMacBuildHasNoLinuxOnlyCode(t *testing.T) {
 	cmd := exec.Command("go", "list", "-deps", "-f", `{{.ImportPath}} {{join .GoFiles " "}}`, "./cmd/headgate")
 	cmd.Dir = filepath.Join("..", "..", "..")
@@ -50,8 +51,9 @@ func TestMacBuildHasNoLinuxOnlyCode(t *testing.T) {
 	}
 }
 
-// The build for macOS gets its stubs from commandGroups. The reference page is generated from the real commands on Linux, so both must
-// name the same commands.
+// In the build for macOS, each command that needs Linux is a stub that only prints an error. The names of those stubs come from the list
+// commandGroups in root.go. The reference page is generated from the real commands on Linux, so the list and the page must name the same
+// commands.
 func TestEveryHostCommandHasAStub(t *testing.T) {
 	findNames := func(pattern, text string) (names []string) {
 		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
@@ -66,7 +68,7 @@ func TestEveryHostCommandHasAStub(t *testing.T) {
 	if len(listed) == 0 || !slices.Equal(listed, onLinux) {
 		t.Errorf("commandGroups in cmd/headgate/cli/root.go lists\n%v\nbut Linux has the commands\n%v", listed, onLinux)
 	}
-	if strings.Contains(reference, "needs an edge host, which runs Linux") {
+	if strings.Contains(reference, "needs an edge host, which runs Linux") { // the message of a stub
 		t.Error("the build for Linux contains a stub: add the command to Commands in cmd/headgate/host")
 	}
 }

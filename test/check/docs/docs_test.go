@@ -57,6 +57,8 @@ func readPages(t *testing.T) []page {
 }
 
 func TestSplitSeparatesCodeBlocksFromProse(t *testing.T) {
+	// The page has the prose "a", an sh block that opens in line 2, the prose "b", and the list item "c". That item contains an indented yaml
+	// block, which opens in line 7. Split must remove the block's indentation.
 	blocks, prose := markdown.Split("a\n```sh\nx\n```\nb\n- c\n  ```yaml\n  k: v\n    w: z\n  ```\n")
 	want := []markdown.Block{{Language: "sh", Text: "x\n", Line: 2}, {Language: "yaml", Text: "k: v\n  w: z\n", Line: 7}}
 	if !slices.Equal(blocks, want) || prose != "a\nb\n- c\n\n" {
@@ -110,7 +112,7 @@ func TestFindHeadgateCalls(t *testing.T) {
 	}
 }
 
-// Commands are collected from shell code blocks and from inline code.
+// The test collects the headgate commands from the shell code blocks and the inline code of all pages.
 func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 	validator := &commandValidator{t: t, help: map[string]string{}}
 	count := 0
@@ -244,7 +246,8 @@ func TestEveryConfigurationIsAccepted(t *testing.T) {
 	if count < 5 {
 		t.Errorf("only %d configurations were found: is the pattern still right?", count)
 	}
-	if _, err := validateConfig(t, "# headgate.yaml\nkubeConfig: /x\n"); err == nil { // the key is spelled kubeconfig
+	// Check that validateConfig can fail at all. The correct spelling of this key is "kubeconfig".
+	if _, err := validateConfig(t, "# headgate.yaml\nkubeConfig: /x\n"); err == nil {
 		t.Error("a mistake was accepted")
 	}
 }
@@ -278,7 +281,7 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 			if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
 				continue
 			}
-			targetPath := name
+			targetPath := name // a link such as "#heading" has no target, and points into its own page
 			if target != "" {
 				targetPath = path.Join(path.Dir(name), target)
 			}
@@ -294,6 +297,7 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 	}
 }
 
+// headingAnchors returns the link anchor of each heading in a page, such as "a-first-change" for "## A first change".
 func headingAnchors(text string) []string {
 	_, prose := markdown.Split(text)
 	var list []string
@@ -343,6 +347,7 @@ func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
 	reference := read("reference/metrics.md")
 	for _, name := range []string{"operations/alerts.yaml", "operations/grafana.json"} {
 		for _, metric := range regexp.MustCompile(`headgate_\w+`).FindAllString(read(name), -1) {
+			// A metric has a row in the reference's table. A histogram is listed there without the suffix "_bucket".
 			if !strings.Contains(reference, "| `"+strings.TrimSuffix(metric, "_bucket")+"` |") {
 				t.Errorf("%s: there is no metric %s", name, metric)
 			}

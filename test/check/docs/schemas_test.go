@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// compileSchema has the binary write its JSON schemas, and loads one of them. That also checks it against the JSON Schema standard.
+// compileSchema has the headgate binary write its JSON schemas, and loads the named one. Loading also checks that the schema follows the
+// JSON Schema standard.
 func compileSchema(t *testing.T, name string) *jsonschema.Schema {
 	t.Helper()
 	product.DependOnSources(t, "examples", "packaging")
@@ -70,6 +71,7 @@ func requireAllValid(t *testing.T, schema *jsonschema.Schema, examples []string)
 	}
 }
 
+// The examples come from the manual, from the two shipped configuration files, and from the example value of each configuration key.
 func TestConfigSchemaAcceptsAllExamples(t *testing.T) {
 	examples := findYAMLExamples(t, `^#.*headgate\.yaml`)
 	commentedSetting := regexp.MustCompile(`(?m)^#(\w)`) // such as "#standalone: true"
@@ -78,6 +80,7 @@ func TestConfigSchemaAcceptsAllExamples(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// Check the file as it is, and also with all its commented-out settings enabled.
 		examples = append(examples, string(text), commentedSetting.ReplaceAllString(string(text), "$1"))
 	}
 	for _, key := range config.Keys() {
@@ -93,7 +96,7 @@ func TestConfigSchemaAcceptsAllExamples(t *testing.T) {
 	requireAllValid(t, compileSchema(t, "headgate.schema.json"), examples)
 }
 
-// Editors insert the default when they complete a key.
+// An editor inserts a key's default when it completes that key, so every default must be valid.
 func TestConfigSchemaAcceptsItsOwnDefaults(t *testing.T) {
 	var check func(*jsonschema.Schema)
 	check = func(schema *jsonschema.Schema) {
@@ -109,6 +112,7 @@ func TestConfigSchemaAcceptsItsOwnDefaults(t *testing.T) {
 	check(compileSchema(t, "headgate.schema.json"))
 }
 
+// The schema must accept exactly the configurations that the binary accepts. validateConfig has the binary load a configuration.
 func TestConfigSchemaAgreesWithTheBinary(t *testing.T) {
 	schema := compileSchema(t, "headgate.schema.json")
 	for text, wantValid := range map[string]bool{
@@ -117,17 +121,19 @@ func TestConfigSchemaAgreesWithTheBinary(t *testing.T) {
 		"http: {redirectCode: 301}":     true,
 		"gossip: {peers: [192.0.2.11]}": true, // the former name of gossip.members
 
+		// Misspelled keys.
 		"kubeConfig: /x":                      false,
 		"proxy: {workerProceses: 2}":          false,
 		"bgp: {peers: [{addrss: 192.0.2.1}]}": false,
-		"proxy: {mode: manged}":               false,
-		"proxy: {workerConnections: 1}":       false,
-		"http: {redirectCode: 303}":           false,
-		"maxBodySize: 10MB":                   false,
-		"maxBodySize: 10":                     false,
-		"clientBodyTimeout: 2d":               false,
-		"namespaces: shop":                    false,
-		"standalone:":                         false,
+		// Invalid values.
+		"proxy: {mode: manged}":         false,
+		"proxy: {workerConnections: 1}": false,
+		"http: {redirectCode: 303}":     false,
+		"maxBodySize: 10MB":             false,
+		"maxBodySize: 10":               false,
+		"clientBodyTimeout: 2d":         false,
+		"namespaces: shop":              false,
+		"standalone:":                   false,
 	} {
 		schemaErr := validateYAML(t, schema, text)
 		_, binaryErr := validateConfig(t, text)
@@ -150,7 +156,7 @@ func TestPolicySchemaRejectsMistakes(t *testing.T) {
 		"spec: {maintenance: {retryAftr: 1h}}":                 "'retryAftr' not allowed",
 		"spec: {maintenance: {retryAfter: [1h]}}":              "want string",
 		"spec: {maintenance: }":                                "got null",
-		"spec: {authenticate: [{oidc: {}}]}":                   "missing propert",
+		"spec: {authenticate: [{oidc: {}}]}":                   "missing propert", // matches "property" and "properties"
 		"spec: {authenticate: [{oidc: {provider: keyclock}}]}": "must be one of",
 	} {
 		if err := validateYAML(t, schema, header+text); err == nil || !strings.Contains(err.Error(), wantError) {

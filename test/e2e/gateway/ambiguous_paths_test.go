@@ -18,6 +18,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These are annotations for the Ingresses. The test's client is not in 192.0.2.0/24, so that allow-list denies it.
 const (
 	withPassword   = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: staff"
 	withRegex      = `nginx.ingress.kubernetes.io/use-regex: "true"`
@@ -29,12 +30,14 @@ const (
 // Backends normalize paths in different ways. For example, the gateway routes /admin;a to the rule for "/", but a backend may strip
 // ";a" and serve /admin. The gateway must respond with 400 if any such interpretation would bypass access control.
 type pathFixture struct {
-	*site
+	*site // the general fixture of this package, which applies manifests, starts backends and sends requests
 	// port serves the Ingresses over HTTP, port+1 serves them over HTTPS, and port+2 serves the Gateway.
 	port      int
-	manifests []string
+	manifests []string // the objects that were added so far; applyAndExpect applies them
 }
 
+// newPathFixture starts a daemon with the given settings of headgate.yaml, a Gateway, and three backends. The backends "web" and "next"
+// return the request target that they have received in the response header Target. "auth" is an authentication service.
 func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	t.Helper()
 	s := &pathFixture{site: newSite(t), port: port}
@@ -55,7 +58,8 @@ func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	return s
 }
 
-// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact. The Ingresses are named i001, i002, and so on.
+// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact. The Ingresses are named i001, i002, and so on. Their
+// backend is "web", except that a canary Ingress gets "next".
 func (f *pathFixture) addIngress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
@@ -98,6 +102,7 @@ func (rtt rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error)
 	return rtt.RoundTripper.RoundTrip(r)
 }
 
+// portOf returns the HTTP port for a host: the Gateway's port if the host contains ".gw", and otherwise the port of the Ingresses.
 func (f *pathFixture) portOf(host string) int {
 	if strings.Contains(host, ".gw") {
 		return f.port + 2
@@ -131,7 +136,7 @@ func (f *pathFixture) getOverHTTP2(host, target string, header []string) string 
 	defer transport.CloseIdleConnections()
 	transport.Protocols = &http.Protocols{}
 	transport.Protocols.SetHTTP2(true)
-	if port := f.portOf(host); port != f.port {
+	if port := f.portOf(host); port != f.port { // a host of the Gateway
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		url = fmt.Sprintf("http://%s:%d", host, port)
 	}
@@ -147,9 +152,12 @@ func (f *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 	return e
 }
 
-// applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has the form "host target[ signed]
-// -> status[ target at the backend]". The word "signed" adds a valid login. A bare "200" means that the backend must receive the
-// target unchanged. For example, "login.test /admin -> 200 /login" requests /admin without a login, and the backend must receive /login.
+// applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has this form:
+//
+//	host target[ signed] -> status[ target at the backend]
+//
+// The word "signed" adds a valid login. A bare "200" means that the backend must receive the target unchanged. For example, "login.test
+// /admin -> 200 /login" requests /admin without a login, and the backend must receive /login.
 //
 // The targets use these escapes: %0a is a line feed, %23 is "#", %25 is "%", %2e is ".", %2f is "/", %3b is ";", %3f is "?", %5c is a
 // backslash, and %61 is "a". So /%2561dmin becomes /admin if it is decoded twice.
@@ -169,8 +177,9 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 			want += " " + target
 		}
 		got := f.getOverHTTP1(host, target, header)
-		// The proxy serves regular expressions only after validating them, so poll for ready.test and for the caller's first line. That line
-		// should use a regular expression.
+		// The proxy serves a regular expression only after it has validated it, which takes a moment. So repeat the first two requests until they
+		// succeed. The first goes to ready.test, and shows that the Ingresses are served. The second is the caller's first line, which should
+		// also depend on a regular expression.
 		if i <= 1 {
 			f.eventually(func() error {
 				got = f.getOverHTTP1(host, target, header)
@@ -195,6 +204,7 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 
 // addCommonHosts adds the hosts that both tests use. Each host mixes protected and public paths.
 func (f *pathFixture) addCommonHosts() {
+	// a.test is public, except for /metrics (denied), /admin and /staff (password) and /Status (allow-list). /admin/help is public again.
 	f.addIngress("a.test", "/", "headgate.io/deny-paths: /metrics")
 	f.addIngress("a.test", "/admin", withPassword)
 	f.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff",
@@ -208,12 +218,15 @@ func (f *pathFixture) addCommonHosts() {
 	f.addIngress("closed.test", "/café")
 	f.addIngress("closed.test", "=/healthz")
 	f.addIngress("closed.test", "/.well-known/acme-challenge", withPassword)
+	// snippet.test uses nginx snippets. They deny /private/, /key, every URI that begins with /flag, and the hostname alias.test. They also
+	// limit the request rate of /slow.
 	f.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
 	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; `+
 			`} if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
+	// a.gw is public, except for /admin/.*, /key, /projects/*/admin and /Staff. It rewrites the prefix /old to /a/b.
 	f.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`),
 		ruleWithAuth(`{path: {type: Exact, value: /key}}`),
 		ruleWithAuth(`{path: {type: RegularExpression, value: "/projects/[^/]+/admin"}}, {path: {value: /Staff}}`),
@@ -228,10 +241,13 @@ const limitZone = "globalSnippets: {http: 'limit_req_zone $binary_remote_addr zo
 func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s := newPathFixture(t, 8410, limitZone)
 	s.addCommonHosts()
+	// a.test also gets a canary for /admin, and the path /office, which accepts either an allowed client IP or a password.
 	s.addIngress("a.test", "/admin", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
 	s.addIngress("a.test", "/office", denyTestClient, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
+	// open.test is entirely public, and mq.test is entirely protected.
 	s.addIngress("open.test", "/")
 	s.addIngress("mq.test", "/", withPassword)
+	// These three hosts redirect "/" to /start.
 	const appRoot = "nginx.ingress.kubernetes.io/app-root: /start"
 	s.addIngress("root.test", "/", withPassword, appRoot)
 	s.addIngress("root.test", "/pub")
@@ -239,10 +255,12 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addIngress("exact-root.test", "/pub")
 	s.addIngress("open-root.test", "/", appRoot)
 	s.addIngress("open-root.test", "/admin", withPassword)
+	// These two hosts have regular expressions as paths.
 	s.addIngress("regex.test", "/api/.*/admin", withRegex, withPassword)
 	s.addIngress("regex.test", "/")
 	s.addIngress("strict.test", "/", withPassword)
 	s.addIngress("strict.test", "/ping$", withRegex)
+	// The next hosts rewrite paths, with annotations or with snippets.
 	s.addIngress("rewrite.test", "/app/(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
 	s.addIngress("rewrite.test", "/app/(admin)$", withRegex, withPassword, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
 	s.addIngress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
@@ -254,11 +272,13 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addIngress("same.test", "/admin", withPassword)
 	s.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
 	s.addIngress("server.test", "/admin", withPassword)
+	// An Ingress path with a percent-escape, and the paths to which moved.test rewrites.
 	s.addIngress("a.test", "/c%20d", withPassword)
 	s.addIngress("moved.test", "/")
 	s.addIngress("moved.test", "/admin", withPassword)
 	// This Ingress gets all other hosts. upstream-vhost replaces malformed Host headers, which the backend would reject.
 	s.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
+	// Further Gateway API cases: a wildcard hostname, an entirely protected host, weighted backends, and gRPC.
 	s.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
 	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
 	s.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
@@ -294,6 +314,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		// ACME challenges are exempt from the login, but must not open a way to other paths.
 		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400",
 		"closed.test /x/../healthz -> 400",
+		// This path has so many ambiguous parts that it must be rejected on a host with protected paths.
 		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",
 
 		// An ambiguous path is allowed if no interpretation has more access control than the matched route.
@@ -333,10 +354,11 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	)
 	proxy, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
-	if proxy.Version < "1.29" { // newer nginx refuses such hosts itself
+	// Older nginx passes a Host header with "@" on, and the gateway must allow it if it bypasses nothing. Newer nginx refuses it itself.
+	if proxy.Version < "1.29" {
 		s.applyAndExpect("x@a.test /x -> 200", "x@open.test /admin -> 200")
 	}
-	// `headgate explain` must say why a request is rejected.
+	// `headgate explain` must say why a request is rejected. i002 is the Ingress for a.test/admin.
 	for request, why := range map[string]string{
 		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` +
 			s.namespace + "/i002)",
@@ -348,6 +370,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 			t.Errorf("explain %s: %d %s: %s, want %s", request, e.Status, e.Reason, e.Why, why)
 		}
 	}
+	// For an allowed request, Sent describes what the backend would receive.
 	if e := s.runExplain("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
 		t.Errorf("explain: %+v", e)
 	}
@@ -357,16 +380,21 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 func TestGuardLoosePaths(t *testing.T) {
 	s := newPathFixture(t, 8420, limitZone+"\nguardLoosePaths: true")
 	s.addCommonHosts()
+	// listed.test denies every path except /Api. equal.test denies only /key and /door.
 	s.addIngress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
 	s.addIngress("equal.test", "/",
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
 	s.applyAndExpect(
+		// A public path on an otherwise protected host stays public.
 		"closed.gw /Items/7 -> 200", "closed.gw /healthz -> 200", "closed.gw /HEALTHZ/ signed -> 200", "closed.test /healthz -> 200",
 		"closed.test /caf%C3%A9 -> 200",
+		// Another spelling of a protected path gets 400, because a backend might take it for that path.
 		"a.test /ADMIN -> 400", "a.test /Admin;a/x -> 400", "a.test /status -> 400", "a.test /Status/ -> 400", "a.test /STATUS/ -> 400",
 		"a.test /GONE -> 400",
+		// The protected path itself, and all paths that are public in every spelling, behave as usual.
 		"a.test /admin -> 401", "a.test /admin/ signed -> 200", "a.test /admin/help -> 200", "a.test /ADMIN/Help -> 200",
 		"a.test /Other/ -> 200", "a.test / -> 200",
+		// The same applies to snippets and to Gateway API routes.
 		"snippet.test /PRIVATE/x -> 400", "snippet.test /private -> 400", "snippet.test /Key/ -> 400", "snippet.test /FLAG -> 400",
 		"snippet.test /Other -> 200",
 		"equal.test /KEY/ -> 400", "equal.test /Door/ -> 400", "equal.test /keys -> 200", "listed.test /Api -> 200",

@@ -57,7 +57,7 @@ func routeToService(name string) string {
  rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: %[1]s, port: 80}]}]}}`+"\n---\n", name)
 }
 
-// trustCA begins a validation that trusts the certificates in the ConfigMap "ca".
+// trustCA is the first field of a policy's validation. It trusts the certificates in the ConfigMap "ca". Tests append further fields.
 const trustCA = `caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}], `
 
 // Each case has its own Service and policy, but all Services point to the same pod. The test therefore also fails if a keep-alive
@@ -66,14 +66,14 @@ func TestBackendTLSPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var receivedPaths sync.Map
-	ca := product.Issue(s.t, product.Issue(s.t, nil, "root"), "intermediate")
+	ca := product.Issue(s.t, product.Issue(s.t, nil, "root"), "intermediate") // the policies trust this CA without its root
 	pod := s.startTLSPod(ca, &receivedPaths)
 	s.applyGateway()
 	s.applyCABundle("ca", ca)
 	const withSANs = trustCA + "hostname: sni.test, subjectAltNames: "
 	const http2Port = "appProtocol: kubernetes.io/h2c"
-	// portFields is extra YAML for the Service's port. An empty validation means that the Service has no policy. An empty wantBody means
-	// that the request must not reach the pod.
+	// portFields is extra YAML for the Service's port. An empty validation means that the Service has no policy. wantBody is the protocol and
+	// the SNI name that the pod must see. An empty wantBody means that the request must not reach the pod.
 	type policyCase struct{ name, portFields, validation, wantStatus, wantBody string }
 	cases := []policyCase{
 		// Without a policy, an HTTPS backend is not verified, and gets no SNI name.
@@ -85,7 +85,8 @@ func TestBackendTLSPolicy(t *testing.T) {
 		{"dns", "", withSANs + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]", "200", "HTTP/1.1 sni.test"},
 		{"below", "", withSANs + `[{type: Hostname, hostname: "*.shop.test"}]`, "200", "HTTP/1.1 sni.test"},
 		{"uri", "", withSANs + `[{type: URI, uri: "spiffe://cluster/shop"}]`, "200", "HTTP/1.1 sni.test"},
-		// Verification fails for a mere prefix of the URI, another name, two labels below a wildcard, and a CA that the system lacks.
+		// Verification must fail in these four cases: the policy's URI is only a prefix of the certificate's, the hostname is another one, the
+		// hostname is two labels below the wildcard, and the pod's CA is not among the system's CAs.
 		{"other-uri", "", trustCA + `hostname: pod.shop.test, subjectAltNames: [{type: URI, uri: "spiffe://cluster/sho"}]`, "502", ""},
 		{"other-name", http2Port, trustCA + "hostname: shop.test", "502", ""},
 		{"too-deep", "appProtocol: https", trustCA + "hostname: a.b.pods.test", "502", ""},
@@ -93,7 +94,7 @@ func TestBackendTLSPolicy(t *testing.T) {
 		// A policy whose CA cannot be loaded fails closed.
 		{"no-ca", "appProtocol: https", `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, "500", ""},
 	}
-	for i := range 34 { // more policies than the proxy has connection pools
+	for i := range 34 { // the proxy has only 32 connection pools for such policies
 		name := fmt.Sprint("n", i)
 		cases = append(cases, policyCase{name, "", trustCA + "hostname: " + name + ".pods.test", "200", "HTTP/1.1 " + name + ".pods.test"})
 	}
@@ -136,7 +137,7 @@ func TestBackendTLSPolicy(t *testing.T) {
 }
 
 // Two Gateways share a route and a backend. Only the Gateway "known" has a client certificate, so only its requests may present that
-// certificate. It returns 500 until the certificate's Secret exists.
+// certificate. That Gateway must return 500 until the certificate's Secret exists.
 func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
 	s, withClientCert := newSite(t), newSite(t) // The second site only provides an address for the Gateway "known", and a client for it.
@@ -145,6 +146,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))
 	s.applyCABundle("ca", ca)
 	s.applyGateway()
+	// The route is attached to both Gateways, "edge" and "known".
 	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+
 		strings.Replace(routeToService("pod"), "{name: edge}", "{name: edge}, {name: known}", 1)+
 		`{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+withClientCert.address+`}],

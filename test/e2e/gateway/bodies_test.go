@@ -56,6 +56,7 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		_, _ = fmt.Fprint(w, r.ContentLength, " ", n)
 	}))
+	// The %s takes further fields of the filter. The backend "other" acts as the authentication server, and allows every request.
 	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: " +
 		"{allowedResponseHeaders: [none]}%s}}"
 	// ruleWithField returns a rule that has the given YAML field in place of its empty list of filters.
@@ -68,8 +69,8 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		ruleWithFilters("/body", fmt.Sprintf(authFilter, ", forwardBody: {maxSize: 60000}"))))
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
-	// The client uploads in chunks, so the backend only gets a Content-Length if nginx has buffered the whole body. The large body
-	// exceeds the memory buffer for streaming, so nginx cannot read it in one piece by chance.
+	// The client sends no Content-Length, so the backend gets one only if nginx has buffered the whole body. For a streamed body, Go reports
+	// the length as -1. The large body exceeds nginx's memory buffer for streaming, so nginx cannot read it in one piece by chance.
 	const largeSize, streamed = 300_000, -1
 	for path, wantContentLength := range map[string]int{
 		"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize,
@@ -108,7 +109,7 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	s.startBackend("web", &scriptedBackend{tries: map[string][]time.Time{}})
 	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"),
 		ruleWithFilters("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
-	var checks []func()
+	var checks []func() // each checks one of the WebSockets that the loop opens; they run after the timeout
 	for _, path := range []string{"/plain", "/filter"} {
 		s.awaitResponse(httpclient.Request{URL: "http://a.test:8391" + path}, "200")
 		conn, reader := s.sendRaw("8391", "GET "+path+"?do=upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -120,7 +121,8 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 			}
 		})
 	}
-	s.expectResponse(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // proves that the read timeout has passed
+	// Let more than the read timeout pass, by waiting for an ordinary request to time out.
+	s.expectResponse(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504")
 	for _, check := range checks {
 		check()
 	}

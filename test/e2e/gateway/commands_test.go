@@ -15,8 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo"
-// misspells the name of its listener. The test replaces OTHER with a second namespace, and apply replaces $NAMESPACE with the first.
+// commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo" misspells
+// the name of its listener. Before the manifests are applied, $NAMESPACE becomes the test's namespace, and OTHER becomes a second one.
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
     spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
   {matches: [{path: {value: /cart}}], backendRefs: [{name: web, port: 80}]},
@@ -37,12 +37,15 @@ const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
 func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	// A site is a namespace with its own IP address. applyGateway creates its Gateway "edge", by default with one HTTP listener.
 	s, other := newSite(t), newSite(t)
+	// In the commands and expected texts below, $NS and $IP stand for the namespace and the address of s. $OTHER and $SECOND stand for the
+	// namespace and the address of other.
 	expandPlaceholders := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace,
 		"$SECOND", other.address).Replace
 	s.startEchoBackends("web")
 	other.startEchoBackends("far")
 	s.applyTLSSecret("cert", product.Issue(s.t, nil, "shop", "*.commands.test"))
 	const withCertificate = "protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: cert}]}"
+	// The listener "blog" gets no route, and the Secret of the listener "bare" does not exist.
 	s.applyGateway("{name: http, port: 80, protocol: HTTP}",
 		"{name: shop, hostname: shop.commands.test, "+withCertificate+"}", "{name: blog, hostname: blog.commands.test, "+withCertificate+"}",
 		"{name: bare, hostname: bare.commands.test, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: none}]}}",
@@ -101,19 +104,20 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	expectOutput("explain http://$IP:81/", "NoListener: no Gateway on $IP")
 	expectOutput("explain https://a.db.commands.test/", "listener db", "tlsroute $NS/db")
 	expectOutput("explain tcp://b.db.commands.test:443", "serves no TLSRoute")
-	// A listener's row has its name, port, hostname, number of routes and state. The last two parts come from the rows of the routes "typo"
-	// and "shop", and start with the route's listeners and state. "-" is an empty cell.
+	// A listener's row has its name, port, hostname, number of routes and state, with "-" for an empty cell. The second and third text come
+	// from such rows. The last two texts come from the rows of the routes "typo" and "shop", and show the route's listeners and state.
 	expectOutput("gateways $NS/edge", "address $IP", "http 80/HTTP - 1 serving", "bare.commands.test 0 not serving",
 		"- not serving - spec.parentRefs[0]", "http, shop degraded")
 	expectOutput("gateways $NS/none", "has no Gateway")
 	expectOutput("status", "programmed; `headgate gateways`", "HTTPRoute $NS/typo")
 	expectOutput("reach", "$OTHER/far")
-	// The API names a listener as namespace/Gateway/listener.
+	// The API names a listener as namespace/Gateway/listener. "partly" means that only some of a route's backends are unavailable.
 	expectAPIResponse("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`,
 		`"partly":true`, `"total":1`)
 	expectAPIResponse("/route?host=shop.commands.test&listener=$NS/edge/http&path=/split", `"rule":"spec.rules[2]"`, `"backend 1: weight"`)
 	expectAPIResponse("/certificates?q=$NS/cert", `"listeners":["$NS/edge/blog","$NS/edge/shop"]`)
 
+	// The support bundle must describe the Gateways too.
 	archive := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	commandOutput := s.Output("support-bundle", "--out", archive)
 	gatewaysJSON, err := exec.CommandContext(t.Context(), "tar", "-xzOf", archive, "--wildcards", "*gateways.json").CombinedOutput()
@@ -143,6 +147,7 @@ spec: {parentRefs: [{name: absent}]}`)
 		edited := bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4"))
 		product.Must(t, os.WriteFile(filepath.Join(draftDir, filepath.Base(file)), edited, 0o600))
 	}
+	// The diff must also list the second Gateway's listener, which the draft lacks. NoMatchingParent is the problem of the route "typo".
 	expectOutput("diff --manifests "+draftDir, "host shop.commands.test on $NS/edge/http", "weight 3 -> 4", "listener $OTHER/edge/http")
 	expectOutput("render --manifests "+draftDir, "NoMatchingParent")
 	expectOutput("explain http://shop.commands.test/split --manifests "+draftDir, "4 to $NS/web/80")

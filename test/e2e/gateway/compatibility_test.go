@@ -49,6 +49,8 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 	}
 }
 
+// An older HTTPRoute and a newer GRPCRoute have the same hostname, and both must be served. The GRPCRoute gets the requests that have a
+// gRPC content type, or that call the service shop.Cart.
 func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -83,7 +85,7 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyGateway()
-	const redirect = "{type: RequestRedirect, requestRedirect: {path: {type: %s, %s: %q}}}"
+	const redirect = "{type: RequestRedirect, requestRedirect: {path: {type: %s, %s: %q}}}" // takes the type, its field and the new path
 	fullPathRedirect := func(prefix, to string) string {
 		return ruleWithFilters(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
 	}
@@ -124,8 +126,9 @@ func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 	}
 }
 
-// A TCPRoute can attach to a listener that terminates TLS, but not to a passthrough listener. A TLSRoute for the exact name wins over
-// it. "mqtt as edge" means that the backend mqtt responded, and that the client saw the certificate "edge".
+// A TCPRoute can attach to a listener that terminates TLS, but not to a passthrough listener. If a TLSRoute matches the exact SNI name,
+// that route wins over the TCPRoute. The result "mqtt as edge" means that the backend mqtt has responded, and that the client has seen the
+// certificate "edge".
 func TestATCPRouteBehindTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -143,6 +146,7 @@ func TestATCPRouteBehindTLS(t *testing.T) {
 		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",
 		"192.0.2.1:8883": "mqtt as edge", // for an IP address, the client sends no SNI
 	})
+	// The listener on port 8884 has another hostname, and the one on port 8885 is for passthrough.
 	for _, to := range []string{"a.sni.test:8884", "a.sni.test:8885"} {
 		if got := s.readGreeting(to); strings.HasPrefix(got, "mqtt") {
 			t.Errorf("%s leads to %s", to, got)

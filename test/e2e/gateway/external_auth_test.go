@@ -76,6 +76,7 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	for _, path := range []string{"/plain", "/secured"} {
 		// Both servers must get the normalized path, without "/x/..". Only the authentication server may supply the allowedResponseHeaders,
 		// so the gateway removes the client's Role header. The server's User header is not in that list, and is not copied.
+		// In the header Saw, the server reports that it got the Tenant header, but neither the cookie nor the body.
 		received := s.expectResponse(requestAs("ann", "/x/.."+path+"?q", "body"), "web").Echo
 		expectHeaders(t, received.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:")
 		if received.URI != path+"?q" || string(received.Body) != "body" {
@@ -92,7 +93,7 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		s.expectResponse(requestAs("crash", path, ""), "500")
 	}
 	// Every authentication filter of a rule must succeed, also before a redirect.
-	s.expectResponse(requestAs("ann", "/both", ""), "500")
+	s.expectResponse(requestAs("ann", "/both", ""), "500") // the call to "impostor" fails
 	s.expectResponse(requestAs("ann", "/away", ""), "307")
 	s.expectResponse(requestAs("bob", "/away", ""), "302")
 	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one.
@@ -196,9 +197,10 @@ func protoStatus(code uint64) []byte {
 
 // serveGRPCAuth is a fake authentication server for Envoy's gRPC protocol, envoy.service.auth.v3. The Authorization header of the
 // checked request selects its response. If the server allows the request, it adds the request header Saw, which summarizes the call as
-// "<gRPC method>[<HTTP method>] [<host>] [<path>] [<body>]<Tenant header>".
+// "<gRPC method>[<HTTP method>] [<host>] [<path>] [<body>]<Tenant header>". The brackets appear because each field is printed as a list.
 func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	checkRequest := backend.Read("", r).Body[5:] // skips the gRPC prefix
+	// requestField returns the values of a field of the client's HTTP request.
 	requestField := func(path ...protowire.Number) []string {
 		return protoFields(checkRequest, append([]protowire.Number{fieldAttributes, fieldRequest, fieldHTTP}, path...)...)
 	}
@@ -208,6 +210,7 @@ func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	}
 	summary := fmt.Sprint(r.URL.Path, requestField(fieldHTTPMethod), requestField(fieldHTTPHost), requestField(fieldHTTPPath),
 		requestField(fieldHTTPBody), headers["tenant"])
+	// This is the response that allows the request. The switch below replaces it for the other users.
 	response := protoBytes(fieldOKResponse,
 		protoHeader(fieldSetRequestHeader, "saw", summary),
 		protoHeader(fieldSetRequestHeader, "content-length", "1"), // must not truncate the request body
@@ -263,6 +266,8 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		}
 		got := s.expectResponse(requestAs("ann"), "web")
 		received := got.Echo
+		// The server has added the header Saw, removed Authorization, and added the response header Left. In the query, it has removed "token"
+		// and added "user".
 		expectHeaders(t, received.Header,
 			"Saw: /envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] ["+path+"?token=1&q] "+wantBodyAndTenant, "Authorization:")
 		expectHeaders(t, got.Header, "Left: 9")
@@ -280,7 +285,7 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		s.expectResponse(requestAs("two lines"), "500")
 		s.expectResponse(requestAs("endless"), "500")
 	}
-	s.expectResponse(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500")
+	s.expectResponse(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500") // this rule's server does not speak the protocol
 }
 
 // The server "chatty" sends 103 Early Hints before its 200. nginx treats the 103 as the final response, and passes on the 200 as its

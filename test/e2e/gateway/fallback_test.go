@@ -15,7 +15,7 @@ import (
 // name of the backend that responds, "old" or "new", shows which version of the route is in use.
 func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newSite(t) // the test's fixture, with its own namespace and Gateway address
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
 	applyRoute := func(ruleName, pattern, service string) {
 		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test",
@@ -29,10 +29,11 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.applyGateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	applyRoute("first", "/cart/(.+)", "old")
 	s.awaitResponse(cartRequest, "old")
+	// `headgate explain` shows the name of the matching rule in parentheses.
 	s.awaitOutput("explain "+cartRequest.URL, "(first)")
 
 	t.Log("diff predicts that an invalid regular expression would leave the last valid rules in use")
-	// Edit a copy of the manifests. The output must mention the fallback, and must list no change to the host.
+	// Break the regular expression in a copy of the manifests. The output must mention the fallback, and list no change of fallback.test.
 	draftDir, file := t.TempDir(), s.namespace+"-routes.yaml"
 	product.Must(t, os.CopyFS(draftDir, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draftDir, file))
@@ -59,7 +60,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		}
 	}
 	expectLastValidVersion()
-	s.Stop()
+	s.Stop() // restarts the daemon
 	s.Start()
 	expectLastValidVersion()
 	// diff must apply the same fallback as the restarted daemon, and so find no change in this namespace.
@@ -67,12 +68,13 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		t.Error(out)
 	}
 
+	// A valid edit takes effect again.
 	applyRoute("third", "/cart/([0-9]+)", "new")
 	s.awaitResponse(cartRequest, "new")
 }
 
-// A TLSRoute also keeps its last valid version, here after it gets a negative weight. Each backend greets a client with its name: "old
-// as pod" means that the backend "old" responded, and that the certificate had the common name "pod".
+// A TLSRoute also keeps its last valid version, here after it gets a negative weight. Each backend greets a client with its name. The
+// result "old as pod" means that the backend "old" has responded, and that its certificate has the common name "pod".
 func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

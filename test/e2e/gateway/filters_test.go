@@ -15,8 +15,9 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// In these tests, expectResponse and awaitResponse expect either a status, such as "500", or the name of the backend that must respond.
-// The field Echo of their result is the request as that backend has received it.
+// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. Its methods expectResponse and awaitResponse
+// expect either a status, such as "500", or the name of the backend that must respond. The field Echo of their result is the request as
+// that backend has received it.
 
 // echoHandler returns a handler that responds with its name and the whole request as JSON. A request header "Answer-With: Name=value"
 // makes it add that header to the response.
@@ -41,6 +42,7 @@ func ruleWithFilters(prefix string, filters ...string) string {
 func (s *site) serveRules(rules ...string) {
 	s.t.Helper()
 	s.startBackend("web", echoHandler("web"))
+	// The extra rule /ready only shows when the route is served.
 	ready := ruleWithFilters("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
 	s.apply("filtered", `{kind: HTTPRoute, metadata: {name: filtered}, spec: {parentRefs: [{name: edge}], hostnames: [shop.test], rules: [`+
 		strings.Join(append(rules, ready), ", ")+`]}}`)
@@ -58,8 +60,10 @@ func expectHeaders(t *testing.T, got http.Header, lines ...string) {
 	}
 }
 
-// The header filters must work with both HTTP/1.1 and h2c backends. The filters include edge cases: values that look like nginx
-// variables stay literal, the first of two entries for a header wins, and setting Content-Length does not truncate the body.
+// The header filters must work with both HTTP/1.1 and h2c backends. The filters include these edge cases:
+//   - Values that look like nginx variables, such as ${host}, stay literal.
+//   - If a list has two entries for one header, such as "data" and "DATA", the first entry wins.
+//   - Setting Content-Length does not truncate the body.
 func TestHeaderFilters(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
@@ -92,6 +96,7 @@ func TestHeaderFilters(t *testing.T) {
 			t.Errorf("the backend got %+v", received)
 		}
 	}
+	// A filter can also replace the Server header, which nginx normally sets itself.
 	expectHeaders(t, s.expectResponse(httpclient.Request{URL: "http://shop.test/server"}, "web").Header, "Server: shop")
 	// The filters of a backendRef run after the filters of its rule.
 	expectHeaders(t, s.expectResponse(httpclient.Request{URL: "http://shop.test/backend"}, "web").Echo.Header, "List: c,d", "Data:")
@@ -100,10 +105,11 @@ func TestHeaderFilters(t *testing.T) {
 func TestRedirectsAndRewrites(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway("{name: a, port: 80, protocol: HTTP}", "{name: b, port: 8080, protocol: HTTP}")
+	// Both backends call themselves "web". The rule for /h2c below leads to this one.
 	s.startBackend("h2c", echoHandler("web"), "appProtocol: kubernetes.io/h2c")
 	redirect := func(fields string) string { return "{type: RequestRedirect, requestRedirect: {" + fields + "}}" }
 	rewrite := func(fields string) string { return "{type: URLRewrite, urlRewrite: {" + fields + "}}" }
-	const replacePrefixWith = "path: {type: ReplacePrefixMatch, replacePrefixMatch: "
+	const replacePrefixWith = "path: {type: ReplacePrefixMatch, replacePrefixMatch: " // each use appends the new prefix and the closing brace
 	s.serveRules(
 		ruleWithFilters("/host", redirect("hostname: new.test")), ruleWithFilters("/secure", redirect("scheme: https, statusCode: 308")),
 		ruleWithFilters("/port", redirect("port: 443, statusCode: 303")), ruleWithFilters("/strip", redirect(replacePrefixWith+"/}")),
@@ -112,7 +118,7 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		ruleWithFilters("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
 		strings.Replace(ruleWithFilters("/h2c", rewrite(replacePrefixWith+"/new}")), "web", "h2c", 1),
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
-	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
+	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web") // waits until the second listener is served too
 
 	// Each key is appended to http://shop.test. Each value is the status, followed by either the redirect's Location or the host and URI
 	// that the backend received. A path keeps the client's encoding, unless it has dot segments, which are resolved first.
@@ -162,7 +168,7 @@ func TestCORSFilter(t *testing.T) {
 		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false,
 		"https://*.a.test": false, "null": false,
 	} {
-		want := []string{allow + "Origin:", allow + "Methods:"}
+		want := []string{allow + "Origin:", allow + "Methods:"} // for a denied origin, both headers must be absent
 		if allowed {
 			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"} // Gateway API's default age
 		}
@@ -170,7 +176,8 @@ func TestCORSFilter(t *testing.T) {
 		r := httpclient.Request{
 			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
 		}
-		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
+		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:") // want[0] is Allow-Origin
+		// With that header, the request is a preflight, to which the gateway responds itself.
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
 		expectHeaders(t, s.expectResponse(r, "204").Header, want...)
 	}
@@ -207,6 +214,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 		},
 	}
 	rules := []string{ruleWithFilters("/")}
+	// Row 0 gets the path /0, row 1 gets /1, and so on.
 	for i, row := range invalidFilters {
 		rules = append(rules, ruleWithFilters(fmt.Sprint("/", i), row.filters))
 	}
@@ -215,7 +223,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://shop.test/", i)}, "500")
 	}
 	s.eventually(func() error {
-		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`)
+		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`) // undoes JSON's escaping of the quotes in messages
 		for _, row := range invalidFilters {
 			if !strings.Contains(status, row.wantMessage) {
 				return fmt.Errorf("the status lacks %q", row.wantMessage)
@@ -229,6 +237,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 	s := newSite(t)
 	s.daemon = newDaemon(t, sharedDaemonSettings) // never started
+	// render runs `headgate render`, which writes the proxy's configuration into a folder, and returns the content of one file.
 	render := func(file string) string {
 		out := t.TempDir()
 		commandOutput := s.Output("render", "--out", out, "--set", "runtimeDir=/run/headgate")
@@ -244,6 +253,7 @@ func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 	s.startTLSBackend("secured", "secured.test", echoHandler("secured"))
 	before := render("nginx.conf")
 	const headers = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Real-IP, value: very secret}]}}`
+	// The routes use header filters, mirrors, external authentication and a redirect, with HTTP/1.1, h2c and TLS backends.
 	s.apply("routes",
 		`{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
 			ruleWithFilters("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), externalAuthFilter("secured", "protocol: GRPC")),

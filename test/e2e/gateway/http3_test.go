@@ -52,7 +52,8 @@ publish: {httpsPort: 8171}`)
 	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
 	s.routeListenersToEchoes("a", "b")                    // routes each listener to a backend of the same name
 	s.applyService("pod", s.startTLSPod(ca, &sync.Map{})) // an HTTPS backend; the map records its request paths, which are not needed here
-	// These backends follow the query parameter "do". With do=409,409, the first two attempts get 409 and the third gets 200.
+	// A scriptedBackend responds as the query parameter "do" tells it to. With do=409,409, the first two attempts get 409 and the third gets
+	// 200. With do=hang, it does not respond.
 	s.startBackend("tries", &scriptedBackend{tries: map[string][]time.Time{}})
 	s.startBackend("h2c", &scriptedBackend{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
 	// The first two manifests are a BackendTLSPolicy for the Service "pod", and a route from /pod to that Service.
@@ -76,12 +77,15 @@ publish: {httpsPort: 8171}`)
 		t.Errorf("Alt-Svc is %q", got)
 	}
 	client := s.http3Transport(noCertificate)
-	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server") // "server" is the certificate's common name
+	// Expect the backend "a", and a server certificate with the common name "server".
+	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server")
+	// Check backend TLS, retries to an HTTP/1.1 and an h2c backend, the request timeout, and a match on the Host header.
 	for target, want := range map[string]string{
 		"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b",
 	} {
 		s.expectResponse(httpclient.Request{URL: url + target, Via: client}, want)
 	}
+	// A retry must send the request body again. The backend echoes the body of the last attempt.
 	for _, target := range []string{"retry", "h2c"} {
 		got := s.expectResponse(httpclient.Request{Method: "POST", URL: url + target + "?do=409,409", Body: "again", Via: client}, "200")
 		if got.Body != "again" {
@@ -96,6 +100,7 @@ publish: {httpsPort: 8171}`)
 	s.expectResponse(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
 
 	t.Log("client certificates")
+	// Require a client certificate from a CA in the ConfigMap "clients". So far, only the employee has one.
 	applyGateway(`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: clients}]}}}}`)
 	s.awaitResponse(httpclient.Request{URL: url}, "closed")
 	employeeConnection := s.http3Transport(employee)

@@ -106,6 +106,7 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
 	}
+	// The host's own address does not serve this Gateway.
 	s.withAddress(hostAddress).expectResponse(httpclient.Request{URL: "http://a.b.iso.example/"}, "404")
 	s.awaitOutput("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
 	s.awaitOutput("explain http://empty.iso.example/ --address "+s.address,
@@ -125,18 +126,20 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	s.apply("gateway",
 		`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
   {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
+	// On the host's address, the Gateway's wildcard listener gets blog.beside.example, and the Ingress gets shop.beside.example.
 	s.awaitWithCertificate(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
 	s.awaitWithCertificate(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
 	s.expectResponse(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
 	s.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
 	s.awaitOutput("explain https://shop.beside.example/", "an Ingress goes first")
 
+	// On the dedicated address, only that Gateway's HTTP listener on port 80 exists.
 	dedicated.awaitResponse(httpclient.Request{URL: "http://shop.beside.example/"}, "http")
 	dedicated.expectResponse(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
 	dedicated.expectResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 
-	// The first Gateway on port 8101 made nginx listen on all addresses. After that Gateway is deleted, by overwriting its file, the
-	// socket must still serve the dedicated Gateway.
+	// The Gateway of s was the first to use port 8101, and made nginx listen on that port of all addresses. Move the dedicated Gateway to the
+	// same port, and then delete the Gateway of s by overwriting its file. The shared socket must still serve the dedicated Gateway.
 	dedicated.applyGateway("{name: http, port: 8101, protocol: HTTP}")
 	dedicated.awaitResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
@@ -144,7 +147,8 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	dedicated.expectResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 }
 
-// A port that is in use or reserved (22) disables only its own listener, and the listener starts once the port is free.
+// A listener cannot start if another program uses its port, or if the port is reserved, as 22 is. That disables only this one listener. The
+// listener starts as soon as the other program frees the port.
 func TestListenerPortConflictsAndReloads(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -153,6 +157,7 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 	const first, taken = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
 	otherProgram := s.occupyPort("0.0.0.0:8112")
 	s.routeListenersToEchoes("first", "taken", "named", "known")
+	// The listener "known" uses port 8110, on which the daemon's own configuration already listens.
 	s.applyGateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
 	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "first")
 	s.awaitOutput("status", s.address+":8112 is taken by", "the edge hosts need port 22")
@@ -181,6 +186,7 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 		os.RemoveAll(s.Path("run")), // a reboot empties the runtime folder
 		os.WriteFile(s.Path("kubeconfig"), kubeconfig, 0o600),
 	))
+	// Replace the folder of manifests with a cluster that does not respond, and let another program take one of the ports.
 	s.Configure(baseSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupyPort("0.0.0.0:8112")
 	s.Start()
@@ -204,6 +210,7 @@ func TestIPv6ListenerSurvivesNginxMasterCrash(t *testing.T) {
 	s.applyGateway(fmt.Sprintf(listener, "before"))
 	s.awaitWithCertificate(httpclient.Request{URL: "https://six.example:8131/"}, "before", "six")
 
+	// Read the master's PID from nginx's PID file, and kill the master.
 	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.Path("run")}).PID)
 	product.Must(t, err)
 	masterPID, err := strconv.Atoi(strings.TrimSpace(string(text)))

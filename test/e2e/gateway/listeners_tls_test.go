@@ -36,6 +36,7 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s := newSite(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
+	// Each certificate has the same common name as its Secret. Sign is like Issue, but takes a key and a template.
 	s.applyTLSSecret("rsa",
 		product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
 	s.applyTLSSecret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
@@ -46,11 +47,12 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 		`{name: ecdsa}, {name: deep}]}}`,
 		"{name: exact, port: 443, protocol: HTTPS, hostname: exact.cert.example, tls: {certificateRefs: [{name: exact}]}}",
 		"{name: broken, port: 443, protocol: HTTPS, hostname: broken.cert.example, tls: {certificateRefs: [{name: missing}]}}")
-	for subject, suite := range map[string]uint16{
+	// Two certificates of the listener "wide" match a.cert.example. The client's only cipher suite decides between them.
+	for commonName, suite := range map[string]uint16{
 		"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 	} {
 		singleSuite := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
-		s.awaitWithCertificate(httpclient.Request{URL: "https://a.cert.example/", TLS: singleSuite}, "wide", subject)
+		s.awaitWithCertificate(httpclient.Request{URL: "https://a.cert.example/", TLS: singleSuite}, "wide", commonName)
 	}
 	s.awaitWithCertificate(httpclient.Request{URL: "https://a.b.cert.example/"}, "wide", "deep")
 	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "exact")
@@ -73,7 +75,8 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s.awaitOutput("status", "Secret "+s.namespace+"/exact cannot be used")
 	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 
-	// An Ingress that requires client certificates for the same hostname does not affect a Gateway on another address.
+	// An Ingress for the same hostname requires client certificates, and so responds with 400 to a client without one. That must not affect
+	// the Gateway, which is on another address.
 	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
 		product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
 	s.applyIngress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca",
@@ -132,6 +135,7 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	}
 	s.awaitOutput("explain "+staffURL+" --address "+s.address, "requires a valid client certificate")
 
+	// Connect until this client resumes its TLS session. The steps below check what happens to that session.
 	client := clientTLSConfig(employee, tls.VersionTLS13)
 	s.eventually(func() error {
 		if !s.awaitResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff").TLS.DidResume {
@@ -144,10 +148,12 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	employeeConnection := s.transport(clientTLSConfig(employee, tls.VersionTLS13))
 	defer employeeConnection.CloseIdleConnections()
 	s.expectResponse(httpclient.Request{URL: staffURL, Via: employeeConnection}, "staff")
+	// Add the partners' CA. The employee's connection and session must survive.
 	s.applyCABundle("staff", partnerCA, staffCA)
 	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(partner, tls.VersionTLS13)}, "staff")
 	s.expectResponse(httpclient.Request{Method: "POST", URL: staffURL, Via: employeeConnection}, "staff")
 	s.expectResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff")
+	// Remove the staff CA. A new handshake, the open connection and the resumed session must all fail.
 	s.applyCABundle("staff", partnerCA)
 	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "closed")
 	s.awaitResponse(httpclient.Request{URL: staffURL, Via: employeeConnection}, "closed")

@@ -20,13 +20,15 @@ func expandTildes(texts ...string) []string {
 	return texts
 }
 
-// Rules have the form "matches -> backend", and expectations have the form "URL | request header -> backend".
-// For example, "a.test/ | X-One: ~a -> header" sends X-One with the filler plus "a", and expects the backend named "header" to respond.
-// The rule "-> root" has no matches, so it gets all remaining requests.
+// The rules have the form "matches -> backend". The rule "-> root" has no matches, so it gets all remaining requests.
+//
+// The expectations have the form "URL | request header -> backend". For example, "a.test/ | X-One: ~a -> header" sends the header X-One
+// with the filler followed by "a", and expects the backend named "header" to respond.
 func TestLongTextsAreMatchedWhole(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t) // the test's fixture, with its own namespace and Gateway address
 	s.applyGateway()
 	s.startEchoBackends("root", "prefix", "exact", "regex", "header", "query")
+	// This is the HTTPRoute "main" for the hostname a.test.
 	s.apply("routes", routeManifest("HTTPRoute", "main", "a.test", expandTildes(
 		`-> root`,
 		`{path: {value: /~a}}, {path: {value: /p}} -> prefix`,
@@ -65,7 +67,8 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
   http: {paths: [{path: "/old(/|$)(.*)", pathType: ImplementationSpecific,
       backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, annotation))
 	}
-	// The Ingresses (*.long.test) are served on the host's address, and the HTTPRoute (shop.test) on the Gateway's address.
+	// s sends its requests to the Gateway's address, which serves the HTTPRoute (shop.test). The Ingresses (*.long.test) are served on the
+	// host's own address, so they need a copy of s with that address.
 	ingresses := *s
 	ingresses.address = hostAddress
 	ingresses.awaitResponse(httpclient.Request{URL: "http://path.long.test/old"}, "web")
@@ -80,6 +83,7 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 		"path.long.test/old/~%20%3F -> /new/~%20%3F",
 		"path.long.test/old/~%2Fa?b -> /new/~%2Fa?b",
 		"query.long.test/old/~/a&b?c=~ -> /new?rest=~%2Fa%26b&c=~",
+		// As in ingress-nginx, the redirect of an Ingress to HTTPS drops the path's trailing slash. A slash in the query stays.
 		"secure.long.test/old/~a/ -> https://secure.long.test/old/~a",
 		"secure.long.test/old/a?~b/ -> https://secure.long.test/old/a?~b/",
 	) {

@@ -41,7 +41,8 @@ spec: {controller: headgate.io/test}
 
 var sharedDaemon *daemon
 
-// TestMain builds headgate and enters a new network namespace (Isolate). There it starts the shared daemon, and runs the tests (Shared).
+// TestMain builds headgate, and enters a new network namespace (product.Isolate). There, product.Shared starts the shared daemon, runs the
+// tests, and stops the daemon again.
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		needs.OrSkipPackage(netns.Isolated())
@@ -54,12 +55,13 @@ func TestMain(m *testing.M) {
 
 // daemon is a `headgate run` process together with its nginx.
 type daemon struct {
-	*product.Gateway
-	edits       atomic.Int32 // counts the writes of manifest files
-	syncMu      sync.Mutex   // guards syncedEdits
-	syncedEdits int32        // how many of the edits the proxy is known to serve
+	*product.Gateway              // the test kit's handle for that process; not a Gateway API object
+	edits            atomic.Int32 // counts the writes of manifest files
+	syncMu           sync.Mutex   // guards syncedEdits
+	syncedEdits      int32        // how many of the edits the proxy is known to serve
 }
 
+// newDaemon writes a daemon's configuration and its GatewayClass and IngressClass, but does not start the daemon.
 func newDaemon(tb testing.TB, settings string) *daemon {
 	d := &daemon{Gateway: product.NewGateway(tb, baseSettings+settings)}
 	d.Write("classes.yaml", classManifests)

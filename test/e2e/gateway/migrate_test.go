@@ -34,6 +34,7 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	s.startBackend("web", echoHandler("web"))
 	s.startBackend("next", echoHandler("next"))
 	s.applyTLSSecret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
+	// The first three arguments are the Ingress's name, the first label of its hostname, and its path. The Service and annotations follow.
 	s.apply("ingresses", strings.Join([]string{
 		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`,
 			`cors-allow-origin: "https://a.test"`),
@@ -57,11 +58,12 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out),
 		"  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
 
-	// The Ingresses also respond on this address until the Gateway is ready.
+	// Wait until the Gateway is ready. Before that, the Ingresses respond on its address too, but only the Gateway gives 500 here.
 	s.awaitResponse(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
 	// Requests through s reach the Gateway. This copy sends them to the host's own address, which serves the Ingresses.
 	ingresses := *s
 	ingresses.address = hostAddress
+	// summary lists the parts of a response that must be the same for the Ingress and for the migrated route.
 	summary := func(r httpclient.Response) string {
 		received := r.Echo // the request as the backend received it
 		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), received.Host, received.URI,

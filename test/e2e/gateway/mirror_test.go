@@ -47,13 +47,14 @@ func (s *site) startTLSBackend(name, certHost string, handler http.Handler) {
 // mirrorBackends holds, by name, the backends that record mirrored requests.
 type mirrorBackends map[string]*backend.Backend
 
+// add creates a recording backend with the given name. The result is an http.Handler.
 func (b mirrorBackends) add(name string) *backend.Backend {
 	b[name] = &backend.Backend{Name: name}
 	return b[name]
 }
 
-// awaitMirroredRequest returns the copy of a request that the named mirror received. It repeats the request until a copy arrives,
-// because mirroring is best effort.
+// awaitMirroredRequest returns the copy of a request that the named mirror has received. It recognizes the copy by its body. It repeats the
+// request until a copy arrives, because mirroring is best effort.
 func (s *site) awaitMirroredRequest(mirrors mirrorBackends, name string, r httpclient.Request) (mirrored backend.Request) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -71,7 +72,7 @@ func (s *site) awaitMirroredRequest(mirrors mirrorBackends, name string, r httpc
 
 func TestMirrorFilters(t *testing.T) {
 	s, mirrors := newSite(t), mirrorBackends{}
-	var halfCount, noneCount atomic.Int32
+	var halfCount, noneCount atomic.Int32 // the requests that the mirrors "half" (50%) and "none" (0%) have received
 	s.applyGateway()
 	s.startBackend("plain", mirrors.add("plain"))
 	s.startBackend("h2c", mirrors.add("h2c"), "appProtocol: kubernetes.io/h2c")
@@ -98,7 +99,7 @@ func TestMirrorFilters(t *testing.T) {
 			if got := mirrored.Method + " " + mirrored.Host + mirrored.URI + " " + mirrored.Proto; got != want {
 				t.Errorf("mirror %s got %s, want %s", name, got, want)
 			}
-			// A name without a value must be absent. X-Headgate-Call is an internal header, which the gateway must remove.
+			// X-Headgate-Call is an internal header, which the gateway must remove. For expectHeaders, a name without a value must be absent.
 			expectHeaders(t, mirrored.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:")
 		}
 	}
@@ -106,7 +107,8 @@ func TestMirrorFilters(t *testing.T) {
 	keepAlive := s.transport(nil)
 	defer keepAlive.CloseIdleConnections()
 	s.expectResponse(httpclient.Request{URL: "http://shop.test/silent", Via: keepAlive}, "web")
-	// Send requests until the 50% mirror has 100 copies. The choice is random, so the test tolerates up to 80%.
+	// Send requests until the mirror "half" has 100 copies. It should get 50% of the requests, but the choice is random, so the test tolerates
+	// up to 80%.
 	var sent int32
 	s.eventually(func() error {
 		for range 20 {

@@ -69,6 +69,7 @@ func httpRouteYAML(name string, year int, rules ...string) string {
 	return text
 }
 
+// replace returns the text with all occurrences of each old string replaced. oldAndNew alternates old and new strings.
 func replace(text string, oldAndNew ...string) string {
 	return strings.NewReplacer(oldAndNew...).Replace(text)
 }
@@ -79,13 +80,17 @@ func inOtherNamespace(text string) string {
 
 // manifestMistakeCases covers mistakes that only manifest files can contain, because no API server validates them.
 func manifestMistakeCases() []protectionCase {
+	// public serves the whole host, and admin protects its path /admin with a password.
 	public := ingressYAML("site", 2020, "", "/")
 	admin := ingressYAML("admin", 2021, basicAuth, "/admin")
+	// These are HTTPRoutes. root has only the rule "/". open adds a public rule for /admin, and guarded adds a protected one.
 	root := httpRouteYAML("r", 2020, "/")
 	open := httpRouteYAML("r", 2020, "/", "/admin")
 	guarded := httpRouteYAML("r", 2020, "/", "!/admin")
+	// users is a Secret with the logins of ann and eve.
 	users := "apiVersion: v1\nkind: Secret\nmetadata: {name: CASE}\nstringData: {auth: \"ann:{PLAIN}pw\\neve:{PLAIN}pw\"}\n"
 	adminWithOwnUsers := replace(admin, "secret: staff", "secret: CASE")
+	// The ReferenceGrant lets crossNamespaceRoute use the Service web in the namespace "other".
 	grant := "apiVersion: gateway.networking.k8s.io/v1\nkind: ReferenceGrant\nmetadata: {name: CASE, namespace: other}\n" +
 		"spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: default}], to: [{group: '', kind: Service}]}\n"
 	crossNamespaceRoute := replace(root, "name: web", "name: web, namespace: other")
@@ -106,7 +111,8 @@ func manifestMistakeCases() []protectionCase {
 		// An invalid Ingress without access control is ignored, so its path goes to the other Ingress.
 		name: "unprotected", objects: []string{public, ingressYAML("new", 2021, unquotedBoolean, "/new next")}, want: []string{"/new -> web"},
 	}, {
-		// The next two edits remove the user eve, but are invalid. The old Secret must not let her in.
+		// The next two edits remove the user eve, but are invalid. The first has plain text under "data", which requires base64. The second has a
+		// syntax error. The old Secret must not let her in.
 		name: "user", objects: []string{users, adminWithOwnUsers},
 		edit:       []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
@@ -119,20 +125,26 @@ func manifestMistakeCases() []protectionCase {
 		name: "user-kept", objects: []string{users, adminWithOwnUsers}, edit: []string{users, adminWithOwnUsers, "a: [\n"},
 		want: []string{"/admin" + asEve + " -> web"},
 	}, {
-		// The next cases define the same object more than once. The first definition is served, except where a later one is stricter.
+		// The next six cases define the same object more than once. The first definition is served. But where a later definition is stricter, the
+		// affected paths fail closed. In "twice", all definitions are equally strict.
 		name: "twice", objects: []string{public, ingressYAML("site", 2020, "", "/"), users, users, adminWithOwnUsers},
 		want: []string{"/ -> web", "/admin" + asEve + " -> web"},
 	}, {
+		// The second definition adds a password.
 		name: "second", objects: []string{public, ingressYAML("site", 2020, basicAuth, "/")}, want: []string{"/ -> 503"},
 	}, {
+		// The first definition has the password, so it can be served.
 		name: "first", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), public}, want: []string{"/ -> 401"},
 	}, {
+		// The second and the third definition of admin each protect another path.
 		name: "third", objects: []string{public, admin, replace(admin, "/admin", "/billing"), replace(admin, "/admin", "/metrics")},
 		want: []string{"/ -> web", "/admin -> 401", "/billing -> 503", "/metrics -> 503"},
 	}, {
+		// Only the third definition adds a password.
 		name: "only-third", objects: []string{public, ingressYAML("site", 2020, "", "/", "/news"), ingressYAML("site", 2020, basicAuth, "/")},
 		want: []string{"/ -> 503"},
 	}, {
+		// The second definition of the Secret lacks eve.
 		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
 		want: []string{"/admin" + asEve + " -> 503"},
 	}, {
@@ -219,13 +231,13 @@ func lastGoodVersionCases() []protectionCase {
 		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 		problems: []string{"by a rule of its last good version"},
 	}, {
-		// The invalid edit moves a public Ingress away from the host a, where the wildcard would then protect /admin.
+		// The invalid edit moves a public Ingress away from a.HOST. Without that Ingress, the wildcard would protect a.HOST/admin.
 		name:    "left-host",
 		objects: []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, "", "a.HOST/")},
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		// The next two cases repeat the previous two with HTTPRoutes.
+		// The next two cases repeat the previous two with HTTPRoutes. The edits are invalid because of a bad regex, and of an unknown field.
 		name:    "route-exception",
 		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
 		edit: []string{
@@ -243,13 +255,14 @@ func lastGoodVersionCases() []protectionCase {
 		},
 		want: []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		// The redirect lacks a scheme. It would have kept clients from the backend, so the path fails closed. An empty value is no redirect.
+		// The redirect is invalid, because it lacks a scheme. A valid one would have kept clients from the backend, so the path fails closed.
 		name: "redirect", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/permanent-redirect: new.example.test", "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"},
 	}, {
+		// An empty value means no redirect, and is valid.
 		name: "no-redirect", objects: []string{ingressYAML("site", 2020, `$/permanent-redirect: ""`, "/")}, want: []string{"/ -> web"},
 	}, {
-		// The remaining cases have access control that cannot work: no CA, a hostname with a port, and no auth-type.
+		// The last three cases have access control that cannot work. They lack a CA, have a hostname with a port, and lack the auth-type.
 		name: "no-ca", objects: []string{ingressYAML("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
 	}, {
 		name:    "route-host",
@@ -264,7 +277,8 @@ func lastGoodVersionCases() []protectionCase {
 // conflictCases covers protected rules whose requests go to another, older object.
 func conflictCases() []protectionCase {
 	public := ingressYAML("site", 2020, "", "/", "/admin/help")
-	admin := httpRouteYAML("r", 2021, "!/admin", "/admin/news")
+	admin := httpRouteYAML("r", 2021, "!/admin", "/admin/news") // protects /admin, except for /admin/news
+	// These annotations make a Service serve the error pages for 401 and 403. Each use appends the name of that Service.
 	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
 	return []protectionCase{{
 		// The older Ingress keeps the host. Only the requests that the route would have protected fail closed.
@@ -274,16 +288,20 @@ func conflictCases() []protectionCase {
 			"HOST:8401/admin -> web", // The route's Gateway does not listen on this port.
 		},
 	}, {
+		// The losing route protects by method and by regex.
 		name:    "conditions",
 		objects: []string{public, httpRouteYAML("r", 2021, "!method: POST", "!path: {type: RegularExpression, value: '/users/[0-9]+'}")},
 		want:    []string{"POST HOST:PORT/ -> 503", "/ -> web", "/users/7 -> 503", "/users/7x -> web"},
 	}, {
+		// Here the HTTPRoute is older, and the protected Ingress loses.
 		name: "ingress-loses", objects: []string{httpRouteYAML("r", 2019, "/", "/admin/help"), ingressYAML("admin", 2020, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/admin/help -> web", "/ -> web"},
 	}, {
+		// An older wildcard Ingress gets the requests for the route's hostname.
 		name: "wildcard", objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), replace(admin, "[HOST]", "[a.HOST]")},
 		want: []string{"a.HOST:PORT/admin -> 503", "b.HOST:PORT/admin -> web"},
 	}, {
+		// The conflict ends when the route is deleted.
 		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"},
 		want: []string{"/admin -> web"},
 	}, {
@@ -297,6 +315,7 @@ func conflictCases() []protectionCase {
 		// The winner has authentication of its own, so it keeps serving.
 		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), admin}, want: []string{"/admin -> 401"},
 	}, {
+		// Two Ingresses have the same path, and only the newer one protects it.
 		name: "same-path", objects: []string{ingressYAML("site", 2020, "", "/", "/admin"), ingressYAML("admin", 2021, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
@@ -305,10 +324,12 @@ func conflictCases() []protectionCase {
 		want:     []string{"/admin -> web"},
 		problems: []string{"but HTTPRoute default/CASE-old gets those requests, so that check is not in force"},
 	}, {
+		// The protected Ingress names HOST only as an alias.
 		name: "alias", objects: []string{public, ingressYAML("admin", 2021, basicAuth+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
-		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path.
+		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path. Otherwise, a rejected
+		// request would reach that backend after all. If the Service is not used, the client gets the plain 401.
 		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")},
 		want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
@@ -318,14 +339,17 @@ func conflictCases() []protectionCase {
 			replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
 		},
 	}, {
+		// The Service "pages" is no backend, so it serves the error page.
 		name: "own-pages", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"pages", "/")}, want: []string{"/ -> pages"},
 	}, {
+		// The Service "later" serves the error page until the edit makes it the backend of a protected path.
 		name: "later", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/")}, wantBefore: []string{"/ -> later"},
 		edit: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/"), ingressYAML("app", 2021, basicAuth, "a.HOST/ later")},
 		want: []string{"/ -> 401"},
 	}}
 }
 
+// expandPlaceholders replaces CASE, HOST and PORT in the texts. It also puts the host and port in front of a text that begins with "/".
 func (p *protectionCase) expandPlaceholders(texts []string) (filled []string) {
 	for _, text := range texts {
 		if text[0] == '/' {
@@ -350,6 +374,7 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	otherNamespace := &site{daemon: s.daemon, t: t, namespace: "other"}
 	otherNamespace.startEchoBackends("web")
 
+	// Each case has its own hostname and file, so all cases run together: first all original files, and then all edits.
 	var before, want, problems []string
 	cases := slices.Concat(manifestMistakeCases(), lastGoodVersionCases(), conflictCases())
 	for _, c := range cases {
@@ -371,6 +396,7 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	s.awaitVerbatimOutput("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site",
 		"HTTPRoute other/stranger-r")
 
+	// All results must be the same after a restart.
 	s.Stop()
 	s.Start()
 	s.edits.Add(1) // makes the next request wait until the restarted daemon is in sync

@@ -17,9 +17,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// scriptedBackend responds as the query parameter "do" tells it to. For example, with do=409,reset the first attempt for that URL gets
-// 409, the second loses its connection, and all later attempts get 200. The prefix "103-" sends 103 Early Hints before an action.
-// Attempts are counted per URL, so tests append a unique parameter to start again.
+// scriptedBackend responds as the query parameter "do" tells it to. For example, with do=409,reset the first attempt for that URL gets 409,
+// the second loses its connection, and all later attempts get 200. The prefix "103-" sends 103 Early Hints before an action. Attempts are
+// counted per URL, so a test appends a unique parameter to start a new count.
 //
 // The response header Try holds the number of the attempt, the Host and the values of the request header Added.
 // For example, "2 b.test [once]" is the second attempt, with "Host: b.test" and "Added: once". The response body echoes the request body.
@@ -78,7 +78,7 @@ func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 	s.t.Helper()
 	b := &scriptedBackend{tries: map[string][]time.Time{}}
 	s.applyGateway()
-	s.startBackend("http", b, "appProtocol: kubernetes.io/ws")
+	s.startBackend("http", b, "appProtocol: kubernetes.io/ws") // HTTP/1.1 with WebSocket
 	s.startBackend("h2c", b, "appProtocol: kubernetes.io/h2c")
 	for _, service := range []string{"http", "h2c"} {
 		var ruleTexts []string
@@ -90,7 +90,7 @@ func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 		}
 		s.apply(service,
 			`{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(ruleTexts, ", ")+`]}}`)
-		s.awaitResponse(httpclient.Request{URL: "http://a.test" + lastPath}, "200")
+		s.awaitResponse(httpclient.Request{URL: "http://a.test" + lastPath}, "200") // waits until the route is served
 	}
 	return b
 }
@@ -140,7 +140,7 @@ func TestRetries(t *testing.T) {
 				}
 			}
 		}
-		if s.supportsEarlyHints() {
+		if s.supportsEarlyHints() { // a 103 before each response must not disturb the retries
 			const hinted = "two?do=103-409,103-599,103-200"
 			s.expectResponse(httpclient.Request{URL: "http://a.test" + service + hinted}, "200")
 			if n := len(pod.attemptTimes(service + hinted)); n != 3 {
@@ -158,7 +158,8 @@ func TestRetries(t *testing.T) {
 			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
-	// The retry budget normally limits retries to a share of all requests. It must not limit the retries that a rule asks for.
+	// The retry budget normally limits retries to a share of all requests. It must not limit the retries that a rule asks for, even if all of
+	// these 50 requests need two.
 	for i := range 50 {
 		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
@@ -218,7 +219,8 @@ func TestDeadlines(t *testing.T) {
 		return nil
 	})
 	defer func() { _ = conn.Close() }()
-	s.expectResponse(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504") // proves that the timeout has passed
+	// Let more than the request timeout pass, by waiting for an ordinary request to time out.
+	s.expectResponse(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504")
 	_, _ = io.WriteString(conn, "still open\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
 		t.Errorf("the deadline has ended an upgraded connection: %v", err)
@@ -242,7 +244,8 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 		return nil
 	})
 	s.expectResponse(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // gives the first request time to enter its backoff
-	// Send extra bytes before closing, as a TLS client does with its final alert. nginx alone misses an EOF that follows unread bytes.
+	// Send extra bytes before closing, as a TLS client does with its final alert. That is the hard case, because nginx by itself does not
+	// notice an EOF that follows unread bytes.
 	_, _ = io.WriteString(conn, "\r\n")
 	product.Must(t, conn.CloseWrite())
 	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))

@@ -44,8 +44,7 @@ func (s *site) awaitResults(lines ...string) {
 	})
 }
 
-// Each backend is named after the kind of match that leads to it ("one" and "two" count header matches). Among equal matches, the
-// oldest route wins, then the first route by name, and then the first rule.
+// Each backend is named after the kind of match that leads to it. The backends "one" and "two" are for matches with one and two headers.
 func TestPrecedenceOfMatches(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
@@ -60,6 +59,8 @@ func TestPrecedenceOfMatches(t *testing.T) {
 		`{path: {value: /p}, method: PUT}, {path: {type: Exact, value: /p/put}, method: PUT} -> method`,
 		`{path: {type: RegularExpression, value: '^/p/v\d+'}}, {path: {type: RegularExpression, value: '.*\.png'}, method: GET} -> regex`,
 		`{path: {type: Exact, value: /p/v1}} -> exact`)+
+		// These routes have equal matches. The oldest route wins, then the first route by name, and then the first rule. The rule that must win
+		// always leads to the backend "old", and the others lead to "young".
 		routeManifest("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`,
 			`{path: {value: /age}} -> young`)+
 		routeManifest("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z",
@@ -79,7 +80,9 @@ func TestPrecedenceOfMatches(t *testing.T) {
 		// A header match beats a query match, two headers beat one, and a method beats all headers.
 		"a.test/p?q=a+b | X-One: v -> one", "a.test/p | X-One: V -> prefix", "a.test/p | X-One: v | X-Two: b -> two",
 		"a.test/p | X-One: v | X-Two: ab -> one",
-		"PUT a.test/p | X-One: v | X-Two: b -> method", "a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
+		"PUT a.test/p | X-One: v | X-Two: b -> method",
+		// The routes with equal matches, and a hostname without any route.
+		"a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
 }
 
 // The most specific hostname that has a matching rule wins: the exact name, then longer wildcards, then a route without hostnames.
@@ -93,6 +96,7 @@ func TestPrecedenceOfHostNames(t *testing.T) {
 	s.apply("routes", routes+routeManifest("HTTPRoute", "near", `"*.c.test"`, `{path: {value: /1}}, {path: {value: /2}} -> near`))
 	s.awaitResults("a.b.c.test/1 -> exact", "a.b.c.test/2 -> near", "a.b.c.test/3 -> far", "a.b.c.test/4 -> any", "a.b.c.test/5 -> 404",
 		"c.test/2 -> far", "test/2 -> 404", "x/2 | Host: "+strings.Repeat("a.", 200)+"c.test -> near")
+	// Without the route "near", its requests go to the next shorter wildcard.
 	s.apply("routes", routes)
 	s.awaitResults("a.b.c.test/2 -> far")
 }
@@ -112,8 +116,11 @@ func TestInvalidRulesFailClosedWithinTheirNamespace(t *testing.T) {
 		// A Service that does not exist, no backend at all, and a negative weight.
 		`{path: {value: /missing}} -> missing`, `{matches: [{path: {value: /none}}]}`,
 		`{matches: [{path: {value: /weight}}], backendRefs: [{name: open, port: 80, weight: -1}, {name: open, port: 80}]}`)+
+		// This valid route of a second namespace has a path below the invalid /admin rule, and must still be served. The text after the Service's
+		// name becomes part of the backendRef, and the ReferenceGrant below allows that reference.
 		routeManifest("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
 			`{path: {value: /admin/other}} -> open, namespace: $NAMESPACE`)+
+		// This invalid route of a third namespace could match any path of a.test. It must not block the routes above.
 		routeManifest("HTTPRoute", "typo, namespace: $NAMESPACE-third", "a.test", `{path: {type: RegularExpression, value: "*"}} -> open`)+
 		`{kind: ReferenceGrant, metadata: {name: other}, spec: {
 		  from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE-other}], to: [{group: "", kind: Service}]}}`)
@@ -128,6 +135,7 @@ func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
 	s.startEchoBackends("most", "never")
+	// A backend without a weight has the weight 1, so the shares are 0, 4, 1 and 1 sixths. The Service "empty" has no endpoints.
 	s.apply("routes",
 		routeManifest("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
 	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+
@@ -173,7 +181,7 @@ func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
 		}
 	}))
 	s.apply("routes", routeManifest("HTTPRoute", "main", "", `-> sink`))
-	s.awaitResults("a.test/ -> 200")
+	s.awaitResults("a.test/ -> 200") // waits until the route is served
 	upload := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", size)}
 	s.awaitResponse(upload, "201")
 	transport := s.transport(nil)
@@ -193,6 +201,7 @@ func TestManyRulesOnOneHost(t *testing.T) {
 			`{path: {value: /p%d}}, {headers: [{name: tenant, value: t%[1]d}]}, {path: {type: RegularExpression, value: "/r/.*-%[1]d"}} -> a`, i))
 	}
 	s.apply("routes", routes)
+	// Edit the route "one" three times. It adds a method to the match of the route r50, so it wins for GET /p50, but not for PUT.
 	for _, service := range []string{"b", "a", "b"} {
 		s.apply("one", routeManifest("HTTPRoute", "one", "", `{path: {value: /p50}, method: GET} -> `+service))
 		s.awaitResults("x/p50 -> "+service, "PUT x/p50 -> a", "x/p0 -> a", "x/p99/x -> a", "x/p100 -> 404",

@@ -19,6 +19,7 @@ func (s *site) addEchoPod(service, name string) *httptest.Server {
 	return s.addPod(service, name, echo.Handler{Name: name})
 }
 
+// addPod starts a server, and adds it to a Service as a further endpoint in an EndpointSlice of its own.
 func (s *site) addPod(service, name string, handler http.Handler) *httptest.Server {
 	server := httptest.NewServer(handler)
 	s.t.Cleanup(server.Close)
@@ -37,7 +38,9 @@ func TestSessionPersistence(t *testing.T) {
 	s.applyGateway()
 	s.startEchoBackends("old", "new")
 	second := s.addEchoPod("old", "second")
-	// setOldWeight applies the route with a weight for "old". The path /weight-<n> shows when that version is being served.
+	// setOldWeight applies the route with the given weight for the Service "old". The Service "new" has the default weight 1. The route has
+	// three rules with sessions: by a permanent cookie, by a header, and by a cookie that lasts only 100 ms. The extra path /weight-<n> only
+	// shows when this version of the route is being served.
 	setOldWeight := func(weight int) {
 		s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
  {%[1]s, matches: [{path: {value: /cookie}}],
@@ -60,7 +63,7 @@ func TestSessionPersistence(t *testing.T) {
 	setOldWeight(2)
 	// Start a cookie session and a header session on each pod.
 	// awaitResponse repeats its request until the load balancer has picked that pod.
-	sessions := map[string][]httpclient.Request{}
+	sessions := map[string][]httpclient.Request{} // for each pod, the two requests that continue its sessions
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
 			sessions[pod] = append(sessions[pod], httpclient.Request{
@@ -69,6 +72,7 @@ func TestSessionPersistence(t *testing.T) {
 		}
 	}
 	shortSession := s.awaitResponse(httpclient.Request{URL: "http://a.test/short"}, "old")
+	// Only the permanent cookie may have a Max-Age.
 	permanent := s.send(httpclient.Request{URL: "http://a.test/cookie"}).Header.Get("Set-Cookie")
 	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") ||
 		strings.Contains(shortSession.Header.Get("Set-Cookie"), "Max-Age") {
@@ -85,10 +89,12 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	// After its 100 ms, the short session expires and moves to "new".
 	s.awaitResponse(httpclient.Request{URL: "http://a.test/short", Header: []string{sessionHeader(shortSession)}}, "new")
-	// A token with a tampered timestamp is ignored. The timestamp follows a dot, and its first digit changes from 1 to 2.
+	// A cookie with a tampered timestamp must be ignored, so the request goes to "new". The timestamp follows a dot in the cookie's value.
+	// Change its first digit from 1 to 2.
 	tamperedCookie := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
 	s.expectResponse(httpclient.Request{URL: "http://a.test/cookie", Header: []string{tamperedCookie}}, "new")
 
+	// When a pod dies, its sessions must move to another pod, and get a new cookie or header.
 	second.Close()
 	for _, r := range sessions["second"] {
 		if got := s.send(r); got.Status != http.StatusOK || sessionHeader(got) == "" {
@@ -100,7 +106,7 @@ func TestSessionPersistence(t *testing.T) {
 	s.awaitResponse(sessions["old"][0], "new")
 }
 
-// A pod that has closed an idle keepalive connection is still healthy, and still holds the client's session.
+// A pod that has closed an idle keepalive connection is still healthy. The proxy must retry on that same pod, so that the session stays.
 func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

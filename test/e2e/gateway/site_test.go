@@ -46,11 +46,11 @@ func (s *site) apply(file, manifests string) {
 	var all []byte
 	manifests = strings.NewReplacer("$NAMESPACE", s.namespace, "$ADDRESS", s.address).Replace(manifests)
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
-		object := map[string]any{"apiVersion": "gateway.networking.k8s.io/v1"}
+		object := map[string]any{"apiVersion": "gateway.networking.k8s.io/v1"} // the default, which the document may overwrite
 		product.Must(s.t, yaml.Unmarshal([]byte(text), &object))
 		meta, ok := object["metadata"].(map[string]any)
 		if !ok {
-			continue
+			continue // an empty document, such as the one after a final "---"
 		}
 		if meta["namespace"] == nil && object["kind"] != "Namespace" {
 			meta["namespace"] = s.namespace

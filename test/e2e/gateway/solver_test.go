@@ -32,9 +32,11 @@ func (s *site) applySolverIngress(host, token string) {
 		host, challengePrefix+token, token))
 }
 
-// An older HTTPRoute owns the hostname and requires authentication. A solver Ingress must still get its exact path over HTTP, but only
-// if it is in the namespace of the Gateway (edge) or of the route (shop). The test runs with the Gateway on the host's own addresses,
-// and on a virtual IP (VIP). Expectations have the form "URL -> backend or status".
+// An older HTTPRoute owns the hostname, and requires authentication for all paths except /open. A solver Ingress must still get its exact
+// path over HTTP, but only if it is in the namespace of the Gateway (edge) or of the route (shop).
+//
+// The test runs twice: with the Gateway on the host's own addresses, and on a virtual IP (VIP). Expectations have the form "URL -> backend
+// or status".
 func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{"the hosts' addresses", "a VIP"} {
@@ -44,7 +46,7 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 			stranger := newSite(t)
 			host := edge.namespace + ".solver.test"
 			addresses := "{value: $ADDRESS}" // the Gateway's spec.addresses
-			if address != "a VIP" {
+			if address != "a VIP" {          // a Gateway without spec.addresses is served on the host's own address
 				edge.address, addresses = hostAddress, ""
 			}
 			edge.applyTLSSecret("cert", product.Issue(t, nil, "listener", host))
@@ -55,11 +57,13 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 				addresses, host, "allowedRoutes: {namespaces: {from: All}}"))
 			shop.startEchoBackends("web")
 			shop.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+			// The route's first rule asks the backend "auth", which rejects every request with 401. Its second rule, /open, has no filter.
 			shop.apply("route", `{kind: HTTPRoute, metadata: {name: web, creationTimestamp: "2026-01-01T00:00:00Z"},
 			    spec: {parentRefs: [{name: edge, namespace: `+edge.namespace+`}],
   rules: [`+ruleWithFilters("/", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}")+
 				`, `+ruleWithFilters("/open")+`]}}`)
-			// Each namespace gets a solver. Its token, which is also the name of its backend, says whose namespace that is.
+			// Each namespace gets a solver. Its token, which is also the name of its backend, says whether that namespace holds the Gateway, the
+			// route, or neither.
 			edge.applySolverIngress(host, "gateway")
 			shop.applySolverIngress(host, "route")
 			stranger.applySolverIngress(host, "stranger")
@@ -69,6 +73,7 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 				challengeURL+"other -> 401", challengeURL+"route/x -> 401", challengeURL+" -> 401",
 				challengeURL+"route/../../../admin -> 401", host+"/ -> 401", host+"/open -> web")
 			edge.awaitWithCertificate(httpclient.Request{URL: "https://" + host + "/open"}, "web", "listener")
+			// Over HTTPS, the challenge's path stays with the HTTPRoute.
 			edge.expectResponse(httpclient.Request{URL: "https://" + challengeURL + "route"}, "401")
 			if out := edge.Output("explain", "http://"+challengeURL+"route"); !strings.Contains(out, shop.namespace+"/cm-acme-http-solver") {
 				t.Error(out)
@@ -90,6 +95,7 @@ func TestACMESolverTakesOnlyItsPathFromWildcardListener(t *testing.T) {
 	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
 	    listeners: [{name: http, port: 80, protocol: HTTP, hostname: %q},
   {name: https, port: 443, protocol: HTTPS, hostname: %[1]q, tls: {certificateRefs: [{name: cert}]}}]}}`, "*."+domain))
+	// The first route redirects all HTTP requests to HTTPS with 308. The second sends all HTTPS requests to the backend web.
 	s.apply("routes", `{kind: HTTPRoute, metadata: {name: to-https}, spec: {parentRefs: [{name: edge, sectionName: http}],
   rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https, statusCode: 308}}]}]}}
 ---

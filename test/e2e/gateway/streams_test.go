@@ -59,7 +59,8 @@ func (s *site) readGreeting(target string) string {
 			certificateSuffix = " as " + state.PeerCertificates[0].Subject.CommonName
 			return nil
 		}})
-		_, _ = io.WriteString(conn, "? ? ?\n") // if the connection reaches nginx, this makes it respond instead of waiting for a request
+		// If the connection is routed to the HTTP proxy by mistake, this malformed request makes nginx respond instead of waiting.
+		_, _ = io.WriteString(conn, "? ? ?\n")
 	}
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	switch {
@@ -126,12 +127,14 @@ func TestTLSRoutes(t *testing.T) {
 	for i := range 4096 {
 		manyHostnames = append(manyHostnames, fmt.Sprintf("n%d.many.test", i))
 	}
+	// The arguments are the route's name, its listener, its hostnames and its backends.
 	s.applyTLSRoute("wide", "wide", `"*.test"`, `{name: one, port: 80}`)
 	s.applyTLSRoute("narrow", "wide", `"*.b.sni.test", db.sni.test`, `{name: two, port: 80}`)
 	s.applyTLSRoute("db", "db", `db.sni.test`, `{name: plain, port: 80}`)
 	s.applyTLSRoute("many", "any", strings.Join(manyHostnames, ","), `{name: two, port: 80}`)
 	s.applyTLSRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
 	s.awaitResponse(httpclient.Request{URL: "https://web.sni.test/"}, "web")
+	// "one as pod" means that the backend "one" responds, and that the client sees the certificate "pod".
 	s.awaitGreetings(map[string]string{
 		"x.y.sni.test:443":     "one as pod",    // the route "wide"
 		"x.y.b.sni.test:443":   "two as pod",    // The route "narrow" is more specific.
@@ -142,7 +145,8 @@ func TestTLSRoutes(t *testing.T) {
 		"x.sni.test:8883":      "closed", // No route of this port has this name.
 		"split.test:8883":      "one as pod",
 	})
-	// The missing Service "gone" keeps its quarter of the connections, which the gateway closes.
+	// The route "split" gives "one" the weight 3, "two" the weight 0, and "gone" the default weight 1. The Service "gone" does not exist, but
+	// it keeps its quarter of the connections, which the gateway closes.
 	s.eventually(func() error {
 		got := map[string]int{}
 		for range 8 {
@@ -161,6 +165,7 @@ func TestTLSRoutes(t *testing.T) {
 	s.awaitVerbatimOutput("explain tcp://x.idle.sni.test:443 --address "+s.address, "no TLSRoute")
 	s.awaitVerbatimOutput("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
 
+	// Renew the certificate, and give the route "narrow" another hostname. x.y.b.sni.test must then go to the route "wide".
 	s.applyTLSSecret("edge", product.Issue(s.t, nil, "renewed", "*.sni.test"))
 	s.applyTLSRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
 	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
@@ -179,10 +184,12 @@ func TestBackendTLSOfStreams(t *testing.T) {
 		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)
 	s.apply("tcp",
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
+	// The route "both" attaches to both TLS listeners: "passes" passes TLS through, and "ends" terminates it.
 	s.applyTLSRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
 	for _, broken := range []struct{ hostname, caName string }{{"other.internal", "ca"}, {"db.internal", "missing"}} {
 		const policy = `{kind: BackendTLSPolicy, metadata: {name: db}, spec: {targetRefs: [{group: "", kind: Service, name: db}],
  validation: {hostname: %s, caCertificateRefs: [{group: "", kind: ConfigMap, name: %s}]}}}`
+		// With the valid policy, all three listeners reach the backend. With the broken policy, only passthrough does.
 		s.apply("policy", fmt.Sprintf(policy, "db.internal", "ca"))
 		s.awaitGreetings(map[string]string{":5432": "db", "ends.test:443": "db as edge", "passes.test:443": "db as pod"})
 		s.apply("policy", fmt.Sprintf(policy, broken.hostname, broken.caName))

@@ -44,6 +44,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	}
 	const shopURL = "https://shop.old.example:8151/"
 	employee := product.Issue(s.t, staffCA, "employee", "e")
+	// expectOldRoutesIntact checks the three routes above. The test calls it after each attempt of the rival.
 	expectOldRoutesIntact := func() {
 		t.Helper()
 		// Only an employee reaches the backend "route", and sees the certificate "own".
@@ -60,6 +61,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod"})
 	s.awaitOutput("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
 
+	// The rival's Gateway claims blog.example and b.db.example, which are taken, and free.example, which it may have.
 	rival.applyTLSSecret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
 	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
 		product.CertificatePEM(rivalCA)))
@@ -90,7 +92,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	t.Log("the client CA of a wildcard Ingress gives no access to the older route")
 	rival.applyIngress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca",
 		`tls: [{hosts: ["*.old.example"], secretName: rival}]`)
-	s.awaitResponse(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
+	s.awaitResponse(httpclient.Request{URL: "https://other.old.example:8151/"}, "400") // the rival's Ingress wants a client certificate
 	expectOldRoutesIntact()
 }
 
@@ -110,16 +112,18 @@ func TestTCPListenerPortConflicts(t *testing.T) {
 	ca := product.Issue(s.t, nil, "ca")
 	s.applyCABundle("ca", ca)
 	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
-	// The kernel cannot encrypt, so a BackendTLSPolicy makes the stream process listen on the port.
+	// The kernel normally forwards TCP, but it cannot encrypt. So a BackendTLSPolicy makes the stream process listen on the port.
 	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: `+
 		`[{name: db, port: 80}]}]}}`)
 	s.awaitGreetings(map[string]string{":8152": "db"})
+	// InUse is the daemon's check for port conflicts. It returns a message if another program has the port.
 	if why, _ := new(nginxproc.Proxy).InUse(netip.MustParseAddrPort("0.0.0.0:8152")); why != "" {
 		t.Error(why)
 	}
 }
 
+// This test is like the previous one, but for UDP. A conflict on a UDP port must not affect a TCP listener with the same port number.
 func TestUDPListenerPortConflicts(t *testing.T) {
 	s := newSite(t).withAddress(hostAddress)
 	occupy := func(network, address string) net.PacketConn {
@@ -169,6 +173,7 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
   {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}},
       {name: loser, port: 80, protocol: TCP}]}}`)
 	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
+	// Port 80 must still speak HTTP. It has no route, so it responds with 404.
 	s.awaitResponse(httpclient.Request{URL: "http://a.example/"}, "404")
 	s.applyGateway() // without allowedListeners, so the ListenerSet is detached
 	s.awaitGreetings(map[string]string{":8154": "closed"})

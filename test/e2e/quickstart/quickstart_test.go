@@ -30,9 +30,9 @@ const (
 // scriptRun is one execution of the script. It runs in its own Unix session, by which the test finds all its processes.
 type scriptRun struct {
 	cmd   *exec.Cmd
-	tmp   string // its TMPDIR
-	lines chan string
-	seen  []string // the output lines read so far
+	tmp   string      // its TMPDIR
+	lines chan string // the lines of its stdout and stderr; closed when the output ends
+	seen  []string    // the output lines read so far
 }
 
 func startScript(t *testing.T, env ...string) *scriptRun {
@@ -147,7 +147,7 @@ func (r *scriptRun) expectCleanedUp(t *testing.T) {
 	}
 }
 
-// processes returns the PIDs of the script's session, without zombies. The session ID is field 6 of /proc/PID/stat (see proc(5)).
+// processes returns the PIDs of the script's session, without zombies. The session's ID is the script's PID.
 func (r *scriptRun) processes(t *testing.T) []int {
 	t.Helper()
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
@@ -161,7 +161,7 @@ func (r *scriptRun) processes(t *testing.T) []int {
 			continue // it has ended meanwhile
 		}
 		pid, fields := splitStat(string(text))
-		const stateIndex, sessionIndex = 0, 3
+		const stateIndex, sessionIndex = 0, 3 // the fields 3 and 6 in proc(5); fields begins at field 3
 		inSession := len(fields) > sessionIndex && fields[sessionIndex] == strconv.Itoa(r.cmd.Process.Pid)
 		if inSession && fields[stateIndex] != "Z" {
 			pids = append(pids, pid)
@@ -236,8 +236,8 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := startScript(t, "QUICKSTART_MANIFESTS="+manifests, "HEADGATE_DASHBOARD_LISTEN=127.0.0.1:0")
-	r.awaitOutput(t, "/login?code=") // the login link of the dashboard
-	r.awaitOutput(t, "Ctrl-C ends everything")
+	r.awaitOutput(t, "/login?code=")           // the login link of the dashboard
+	r.awaitOutput(t, "Ctrl-C ends everything") // the script prints this once it is ready
 	go func() {
 		for range r.lines { // discard further output, so that the script does not block
 		}

@@ -14,13 +14,14 @@ import (
 	"headgate/test/kit/slowlink"
 )
 
+// TestMain builds headgate, and runs the tests in their own network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// scenario is one subtest. It runs against its own site: a route with two pods, configured by options.
-//
-// The route is an Ingress if the options have Ingress annotations, and otherwise an HTTPRoute. rule holds fields of the HTTPRoute's
-// rule, policy is the spec of its EdgePolicy, and service holds annotations of the Service. With drains, the pod of a session starts to
-// terminate once the session has begun.
+// scenario is one subtest. It runs against its own site, which is a route with two pods. The options configure that site:
+//   - ingressAnnotations makes the route an Ingress with these annotations. Without them, the route is an HTTPRoute.
+//   - rule holds fields of the HTTPRoute's rule, and policy is the spec of its EdgePolicy.
+//   - serviceAnnotations and serviceSpec are added to the Service.
+//   - drains makes the pod of a session start to terminate once the session has begun.
 type scenario struct {
 	options
 	run func(*site)
@@ -52,7 +53,8 @@ func scenarios() map[string]scenario {
 		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
 		"early-headers":      {options{}, headersArriveBeforeTheBody},
 
-		// The pods never respond. An HTTPRoute tries once plus its configured retries, and an Ingress tries each of the two pods.
+		// The pods never respond, and the argument is the expected number of attempts. An HTTPRoute makes one attempt plus its configured
+		// retries. An Ingress tries each of the two pods.
 		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, timedOutRequestIsAttempted(1)},
 		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, timedOutRequestIsAttempted(3)},
 		"slow-ingress": {options{ingressAnnotations: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
@@ -63,8 +65,9 @@ func scenarios() map[string]scenario {
 		"window-filters": {options{rule: sessions, serviceAnnotations: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
 		"window-ingress": {options{ingressAnnotations: unlimitedBodySize}, uploadGetsALargeWindow},
 
-		// The upload is larger than the gateway's disk space for bodies, so it is streamed to the pod. It gets 413 if the Ingress keeps the
-		// default size limit, and 507 if the route insists on buffering.
+		// The upload is larger than the gateway's disk space for bodies, so it can succeed only if it is streamed to the pod. It gets 413 in
+		// "large-limit", whose Ingress keeps the default size limit (its affinity annotation only makes the route an Ingress). It gets 507 if the
+		// route insists on buffering.
 		"large-ingress": {options{ingressAnnotations: unlimitedBodySize}, largeUploadGetsStatus(200)},
 		"large-filters": {
 			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: limits},
@@ -95,10 +98,12 @@ func scenarios() map[string]scenario {
 
 func TestApplications(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated(), needs.Root(), needs.Programs("ip"))
+	// The "distant" scenarios connect through this simulated slow link.
 	slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
 	g := product.NewGateway(t, `listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 4, bodySpace: 4MiB}`)
 	certificate := product.Issue(t, nil, "edge", "*.route.test")
+	// These objects are shared by all sites: the IngressClass "edge", a Gateway for *.route.test, and its TLS Secret edge/tls.
 	g.Write("edge.yaml", product.Class("edge"), product.RouteGateway(), product.TLSSecret("tls, namespace: edge", certificate))
 
 	// All objects exist from the start, so no scenario causes a reload.
@@ -113,7 +118,7 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 4, bodySpace: 4MiB
 	for name, testCase := range scenarios() {
 		running.Go(func() {
 			t.Run(name, func(t *testing.T) {
-				sites[name].t = t
+				sites[name].t = t // makes the site report failures to its own subtest
 				testCase.run(sites[name])
 			})
 		})

@@ -8,14 +8,16 @@ import (
 	"headgate/test/kit/product"
 )
 
-// pausedPodKeepsItsSessions pauses the pod of a sticky session, like a long garbage collection would. New clients must go to the other
-// pod, while the session's requests wait for their own pod. TestApplications runs the scenarios in this file.
-//
-// A site is a route with two pods. s.browser returns a new client, and s.awaitLog waits for a line about a pod in the gateway's log.
-// MustEcho requires a response from a pod, and returns that pod's name and the request that it has seen.
+// TestApplications runs the scenarios in this file. Each gets its own site, which is a route with two pods. s.browser returns a new HTTP
+// client, and s.awaitLog waits until the proxy logs a text about a pod.
+
+// pausedPodKeepsItsSessions pauses the pod of a sticky session, like a long garbage collection would. New clients must go to the other pod,
+// while the session's requests wait for their own pod.
 func pausedPodKeepsItsSessions(s *site) {
+	// user is a client that has sent its first request, and pod is the pod that has served it.
 	user, pod := s.beginSession()
 	resume := pod.Pause(s.t)
+	// The session sends three requests: before the proxy notices the pause, during the pause, and after it. They are checked at the end.
 	waiting := []<-chan httpclient.Response{s.getAsync(user, "/before")}
 	s.awaitLog(pod, "does not respond to a probe")
 
@@ -23,12 +25,14 @@ func pausedPodKeepsItsSessions(s *site) {
 	for i := range 8 {
 		newClient := s.browser()
 		newClient.From = fmt.Sprint("127.0.1.", i+1) // a new source address, because the affinity may be by client IP
-		s.get(newClient, "/").MustEcho(s.t)          // a response proves that the request avoided the paused pod
+		// MustEcho fails the test unless a pod responds. A response proves that the request has avoided the paused pod.
+		s.get(newClient, "/").MustEcho(s.t)
 	}
 	resume()
 	s.awaitLog(pod, "is back")
 
 	for _, response := range append(waiting, s.getAsync(user, "/after")) {
+		// The pod responds with its own name, and with the URI that it has received.
 		if got := (<-response).MustEcho(s.t); got.Name != pod.Name {
 			s.t.Errorf("%s has reached the %s pod, but the session belongs to the %s", got.URI, got.Name, pod.Name)
 		}
@@ -43,7 +47,7 @@ func repeatedPausesCauseNoBackOff(s *site) {
 	for pause := 1; pause <= 4; pause++ {
 		resume := pod.Pause(s.t)
 		product.Until(s.t, "the pod is ejected", func() bool {
-			s.get(shortTimeoutClient, "/")
+			s.get(shortTimeoutClient, "/") // sends traffic, so that the proxy notices the pause
 			return s.endpointState(pod).EjectedMs > 0
 		})
 		if remainingMs := s.endpointState(pod).EjectedMs; remainingMs > 15_000 {
@@ -59,10 +63,10 @@ func sessionsLeaveAPodThatStaysSilent(s *site) {
 	user, pod := s.beginSession()
 	paused := time.Now()
 	pod.Pause(s.t)
-	s.getAsync(user, "/")
+	s.getAsync(user, "/") // this request gets stuck in the paused pod
 	s.awaitLog(pod, "its sticky sessions move")
 	if silent := time.Since(paused); silent < 30*time.Second {
 		s.t.Errorf("the sessions have moved after only %s", silent)
 	}
-	s.get(user, "/").MustEcho(s.t)
+	s.get(user, "/").MustEcho(s.t) // the pod is still paused, so this response comes from the other pod
 }

@@ -20,8 +20,8 @@ type options struct {
 	rule               string // fields of the HTTPRoute's rule
 	policy             string // spec of the HTTPRoute's EdgePolicy
 	serviceAnnotations string // annotations of the Service
-	serviceSpec        string
-	drains             bool // the pod of a session starts to terminate once the session has begun
+	serviceSpec        string // fields of the Service's spec
+	drains             bool   // the pod of a session starts to terminate once the session has begun
 }
 
 // site is the test application of one scenario: a namespace with a route, a Service and two fake pods behind the shared gateway.
@@ -123,6 +123,7 @@ func (s *site) getAsync(client httpclient.Client, path string) <-chan httpclient
 // beginSession returns a client and the pod that has served its first request.
 func (s *site) beginSession() (httpclient.Client, *backend.Backend) {
 	client := s.browser()
+	// The pod echoes the request together with its own name.
 	pod := s.pods[s.get(client, "/").MustEcho(s.t).Name]
 	if s.drains {
 		s.writePods(pod)

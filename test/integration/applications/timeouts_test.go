@@ -29,10 +29,10 @@ func (s *site) expectTruncated(got httpclient.Response) {
 // silentStreamStaysOpen checks that an idle streaming response outlives the proxy's read timeout. TestApplications runs the scenarios
 // in this file.
 func silentStreamStaysOpen(s *site) {
-	user, _ := s.beginSession()
+	user, _ := s.beginSession() // a client that has sent its first request
 	stream := user.Open(s.t, httpclient.Request{URL: s.url("/watch")})
-	// The read timeout does apply to this stalled response, because it has a Content-Length. It starts after the stream, so once it is
-	// aborted, the stream has been idle for longer than the timeout.
+	// Use a second request as a timer. The read timeout does apply to its stalled response, because that has a Content-Length. The request
+	// starts after the stream. So once the gateway has aborted it, the stream has been idle for longer than the timeout.
 	s.expectTruncated(s.get(user, "/stalled-file"))
 	close(s.endStreams)
 	if got := httpclient.Read(stream); got.Err != nil || got.Body != "first\nlast\n" {
@@ -40,6 +40,7 @@ func silentStreamStaysOpen(s *site) {
 	}
 }
 
+// silentStreamIsCut checks that the gateway aborts an idle streaming response. It is for routes whose timeout also applies to streams.
 func silentStreamIsCut(s *site) { s.expectTruncated(s.get(s.browser(), "/watch")) }
 
 // headersArriveBeforeTheBody checks that a client gets the response headers while the pod has sent no body yet. Some nginx versions
@@ -91,6 +92,7 @@ func idleConnectionIsNotReused(s *site) {
 		return got.Remote + " to " + got.Name // the proxy's source address and port, and the pod
 	}
 	usedConnections := map[string]bool{}
+	// Send one request for each pod, which leaves idle connections from the proxy to the pods.
 	for range s.pods {
 		usedConnections[post()] = true
 	}

@@ -28,7 +28,7 @@ func distantClientUploadsAndDownloads(s *site) {
 	file := strings.Repeat("0123456789", 150_000)
 	got := user.Do(s.t.Context(), httpclient.Request{Method: http.MethodPut, URL: s.url("/mirror"), Body: file})
 	product.Must(s.t, got.Expect(http.StatusOK))
-	if got.Body != file || pod.LastFor("/mirror") == nil {
+	if got.Body != file || pod.LastFor("/mirror") == nil { // LastFor returns the pod's last request for that path
 		s.t.Errorf("the session's pod should have returned the file; got %d of %d bytes", len(got.Body), len(file))
 	}
 }
@@ -130,7 +130,7 @@ func largeWindowsAreLimited(s *site) {
 			large++
 		}
 	}
-	if large < 24 || large > 32 { // other scenarios hold a few windows
+	if large < 24 || large > 32 { // other scenarios run at the same time, and may hold a few of the 32 windows
 		s.t.Errorf("%d of 40 uploads have a large window, want about 32", large)
 	}
 	for stream := uint32(1); stream < u.nextStreamID; stream += 2 {

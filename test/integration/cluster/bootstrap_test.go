@@ -57,7 +57,8 @@ func TestBootstrap(t *testing.T) {
 		"created CustomResourceDefinition edgepolicies.headgate.io", "skipped GatewayClass", "only this machine can reach")
 	client := clientOf(t, edgeKubeconfig)
 	const allowed, denied = true, false // the results for which awaitPermission can wait
-	// newConfig takes a kubeconfig, the watched namespaces and a default certificate. Empty values select the defaults.
+	// By default, bootstrap grants the roles for all features. newConfig takes a kubeconfig, the watched namespaces and a default certificate.
+	// Empty values select the defaults.
 	allFeatures := rbac.From(newConfig("", nil, ""))
 	allFeatures.GatewayAPI = true
 	allFeatures.LoadBalancers = true
@@ -76,6 +77,7 @@ func TestBootstrap(t *testing.T) {
 		}
 		source, _ := startSource(t, kubewatch.Config{Kubeconfig: edgeKubeconfig})
 		awaitFirstSnapshot(t, source)
+		// bootstrap must refuse to overwrite the administrator's kubeconfig, and must fail if it runs with the edge hosts' permissions.
 		runBootstrap(t, adminKubeconfig, "--out "+adminKubeconfig, 3, "is not a kubeconfig that bootstrap has written")
 		runBootstrap(t, edgeKubeconfig, "", 1, "use the kubeconfig of a cluster administrator")
 	})
@@ -96,6 +98,7 @@ func TestBootstrap(t *testing.T) {
 		}
 	})
 	t.Run("only --prune removes permissions", func(t *testing.T) {
+		// --minimal asks only for the permissions that the configuration needs. Without --prune, the other permissions must be kept.
 		runBootstrap(t, adminKubeconfig, "--minimal", 0,
 			"kept ClusterRole headgate-status: patch services/status", "kept RoleBinding headgate-acme/headgate-acme")
 		role, err := cluster.Client.RbacV1().ClusterRoles().Get(t.Context(), "headgate-status", metav1.GetOptions{})
@@ -113,6 +116,7 @@ func TestBootstrap(t *testing.T) {
 	t.Run("a limit to namespaces is not lifted by accident", func(t *testing.T) {
 		runBootstrap(t, adminKubeconfig, "--prune --namespaces "+shop, 0, "removed ClusterRoleBinding headgate-secrets")
 		awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"list"}, denied)
+		// Running without --namespaces again must fail, and so must switching the mode for Secrets without --prune.
 		runBootstrap(t, adminKubeconfig, "", 1, "pass --namespaces "+shop)
 		runBootstrap(t, adminKubeconfig, "--secrets granted --namespaces "+shop, 1, "add --prune")
 		runBootstrap(t, adminKubeconfig, "--all-namespaces", 0, "created ClusterRoleBinding headgate-secrets")
@@ -122,6 +126,7 @@ func TestBootstrap(t *testing.T) {
 		runBootstrap(t, adminKubeconfig, "--ingress-class other", 0, `WARNING IngressClass other belongs to the controller "example.com/other"`)
 	})
 	t.Run("behind Rancher", func(t *testing.T) {
+		// With a kubeconfig that points to Rancher's proxy, doctor and bootstrap must both ask for the cluster's own API server.
 		proxy, proxyCA := startRancherProxy(t, cluster)
 		edgeViaProxy := kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA)
 		findingsByArea := runDoctor(t, newConfig(edgeViaProxy, nil, ""))
@@ -133,6 +138,7 @@ func TestBootstrap(t *testing.T) {
 		runBootstrap(t, viaProxy, "--out "+edgeKubeconfig, 1, "name the cluster's own API server with --api-server")
 
 		// Once the cluster publishes the address and the CA of its own API server, bootstrap uses them instead of Rancher's proxy.
+		// The node is a second address for the API server, and publishServers lists it in the EndpointSlice default/kubernetes.
 		node := newControlPlaneNode(t, cluster, "127.0.0.3:0")
 		_, port, _ := net.SplitHostPort(node.Addr().String())
 		publishServers(t, cluster, port, "127.0.0.3")

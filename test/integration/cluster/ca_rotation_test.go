@@ -84,6 +84,7 @@ func TestCARotation(t *testing.T) {
 	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: headgate-system}")
 	server := newRotatingServer(t, cluster)
 	server.useCA(t, oldCA)
+	// EndpointsOnly makes the watcher read only Services and EndpointSlices, which is enough here.
 	config := kubewatch.Config{
 		Kubeconfig: server.writeKubeconfig(t, oldCA), EndpointsOnly: true, Recheck: 200 * time.Millisecond,
 		ServersFile: filepath.Join(t.TempDir(), "api-servers.json"), SaveServers: true,
@@ -103,6 +104,7 @@ func TestCARotation(t *testing.T) {
 		t.Fatal("that bundle was stored")
 	}
 	publishCABundle(oldCA)
+	// CARotated is true once the cluster has published a CA that the kubeconfig lacks.
 	awaitHealth(source, "the bundle is stored", func(h kubewatch.Health) bool { return serversFileContains("CERTIFICATE") && !h.CARotated })
 
 	// Rotate the CA: publish both CAs, and then switch the server's certificate. h.Listed is when the watcher last began to list objects.
@@ -118,10 +120,12 @@ func TestCARotation(t *testing.T) {
 	config.SaveServers = false // the further watchers only read the file
 	restarted, _ := startSource(t, config)
 	awaitFirstSnapshot(t, restarted)
+	// The saved CAs belong to the original kubeconfig. A watcher whose kubeconfig has another CA must not trust them.
 	config.Kubeconfig = server.writeKubeconfig(t, otherCA)
 	otherClusterSource, _ := startSource(t, config)
 	awaitHealth(otherClusterSource, "another kubeconfig does not inherit the trust", func(h kubewatch.Health) bool { return h.UnknownCA })
 
+	// The server switches to a CA that the first watcher has never accepted.
 	server.useCA(t, otherCA)
 	awaitHealth(source, "a CA that was never published is unknown", func(h kubewatch.Health) bool { return h.UnknownCA })
 }

@@ -42,7 +42,7 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster
 	// A current host becomes the leader and writes its list. The list remains after that host stops.
 	leader := startEdgeHostWithConfig(t, watchConfig, "host-1", nil) // with the default settings of the status writer
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}
-	leader.update(func() { leader.classless = web })
+	leader.update(func() { leader.classless = web }) // makes the host serve shop/web as an Ingress without a class
 	leader.awaitLeadership(t)
 	product.Eventually(t, func() error {
 		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})

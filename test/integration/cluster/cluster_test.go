@@ -23,8 +23,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
-	apiserver.Main(m, product.Headgate)
+	kubewatch.RouteKlog(slog.New(slog.DiscardHandler)) // silences client-go's own log
+	apiserver.Main(m, product.Headgate)                // builds headgate, and runs the tests in a network namespace
 }
 
 // newTestLogger returns a logger that writes to logs. The logs are printed if the test fails.
@@ -70,7 +70,7 @@ func startSource(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *pro
 	return source, logs
 }
 
-// awaitFirstSnapshot waits until the source has read all objects once.
+// awaitFirstSnapshot waits until the source has read all objects once, and returns its current snapshot.
 func awaitFirstSnapshot(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
@@ -100,6 +100,7 @@ func awaitSnapshot(t *testing.T, source *kubewatch.Source, check func(*snapshot.
 	return s
 }
 
+// ingress returns the manifest of an Ingress of the class "headgate", which sends all requests for the host to the Service web.
 func ingress(namespace, name, host string) string {
 	return fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
@@ -179,6 +180,7 @@ func startEdgeHost(t *testing.T, kubeconfig, identity string, change func(*kubes
 	return startEdgeHostWithConfig(t, kubewatch.Config{Kubeconfig: kubeconfig, Version: "test"}, identity, change)
 }
 
+// startEdgeHostWithConfig is like startEdgeHost, but takes the whole configuration of the source.
 func startEdgeHostWithConfig(t *testing.T, watchConfig kubewatch.Config, identity string, change func(*kubestatus.Config)) *edgeHost {
 	t.Helper()
 	e := &edgeHost{wake: make(chan struct{}, 1)}
@@ -228,11 +230,12 @@ func (e *edgeHost) feedWriter(ctx context.Context) error {
 	}
 }
 
+// setProblems replaces the problems that the host reports. Without arguments, it clears them.
 func (e *edgeHost) setProblems(list ...problem.Problem) {
 	e.update(func() { e.problems = list })
 }
 
-// update calls change under the lock, and then has the new state passed to the writer.
+// update calls change under the lock. It then wakes feedWriter, which passes the new state to the writer.
 func (e *edgeHost) update(change func()) {
 	e.mu.Lock()
 	change()

@@ -36,8 +36,8 @@ type companionFixture struct {
 // companionHost runs the companion controller of one edge host, fed by a real watch as in the daemon.
 type companionHost struct {
 	*companion.Reconciler
-	backends atomic.Pointer[[]*reach.Backend]
-	changed  chan struct{}
+	backends atomic.Pointer[[]*reach.Backend] // the Service ports for which this host needs a companion
+	changed  chan struct{}                    // signals a change of backends
 }
 
 // requestCompanion replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
@@ -68,6 +68,7 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 		h.Run(ctx)
 		return nil
 	})
+	// Like the daemon, this loop updates the controller after each change of the cluster or of the backends.
 	runInBackground(t, func(ctx context.Context) error {
 		for {
 			select {
@@ -85,6 +86,7 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 	return h
 }
 
+// applyService applies a user's Service with the ports 80, 53 and 9000. targetPort is the target of port 80.
 func (f companionFixture) applyService(t *testing.T, name, selector string, targetPort int) {
 	f.Apply(t, fmt.Sprintf(`
 apiVersion: v1
@@ -143,6 +145,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	})
 
 	leader := fixture.startHost(t, "edge-1")
+	// Wait for the Lease, so that edge-1 is certain to be the leader.
 	product.Eventually(t, func() error {
 		_, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
 		return err
@@ -167,7 +170,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	product.Must(t, cluster.Client.CoreV1().Services(fixture.namespace).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
 	fixture.awaitCompanion(t, "v2 8081 53")
 
-	// Unneeded ports are removed once the leader knows that its view of the cluster is current.
+	// The follower withdraws its request. The leader removes the unneeded port once it knows that its view of the cluster is current.
 	follower.requestCompanion(fixture.namespace, "web")
 	leader.SetUpToDate(true)
 	fixture.awaitCompanion(t, "v2 8081")
@@ -195,7 +198,7 @@ func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 		_, err := services.Create(t.Context(), service, metav1.CreateOptions{DryRun: []string{"All"}})
 		return err
 	}
-	product.Must(t, create(func(*corev1.Service) {}))
+	product.Must(t, create(func(*corev1.Service) {})) // without a change, the copy must be allowed
 	for name, change := range map[string]func(*corev1.Service){
 		"another name":       func(s *corev1.Service) { s.Name = "database" },
 		"no label":           func(s *corev1.Service) { s.Labels = nil },
@@ -220,9 +223,9 @@ func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 // checkRefusals checks that the host reports why it cannot create a companion: the Service has no selector, the name is taken,
 // permissions are missing, or the NodePort quota is used up.
 func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
-	f.applyService(t, "manual", "", 80)
+	f.applyService(t, "manual", "", 80) // has no selector
 	f.applyService(t, "taken", "app: taken", 80)
-	f.applyService(t, "headgate-np-taken", "app: other", 80)
+	f.applyService(t, "headgate-np-taken", "app: other", 80) // a user's Service that has the name of the companion of "taken"
 	quotas := f.Client.CoreV1().ResourceQuotas(f.namespace)
 	zeroNodePorts := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
 	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
@@ -241,7 +244,7 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 	for _, c := range []struct{ namespace, service, want string }{
 		{f.namespace, "manual", "has no selector"},
 		{f.namespace, "taken", "was not created by headgate"},
-		{"default", "kubernetes", "headgate bootstrap --companions"},
+		{"default", "kubernetes", "headgate bootstrap --companions"}, // the account has no permissions in this namespace
 		{f.namespace, "web", "ResourceQuota"},
 	} {
 		h.requestCompanion(c.namespace, c.service, 80)

@@ -22,13 +22,14 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 	// The watcher starts with only the basic RBAC roles, which do not cover these ConfigMaps.
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil)})
 	awaitFirstSnapshot(t, source)
+	// "private" is never requested, and "later" does not exist yet.
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
-	// want lists the ConfigMaps of the snapshot, each as "NAME=VALUE,FORBIDDEN ". For example, "headers=,true " is a placeholder
-	// without data for a ConfigMap that may not be read.
+	// awaitConfigMaps requests the ConfigMaps in wanted, and waits until the snapshot's ConfigMaps match want. Each is written as
+	// "NAME=VALUE,FORBIDDEN ". For example, "headers=,true " is a placeholder without data for a ConfigMap that may not be read.
 	awaitConfigMaps := func(want string) {
 		t.Helper()
-		product.Eventually(t, func() error { // client-go's backoff is up to a minute
-			known := source.ConfigMaps().Want(wanted) // true once each was read, found missing or denied
+		product.Eventually(t, func() error { // after a denial, client-go may take up to a minute to try again
+			known := source.ConfigMaps().Want(wanted) // true once each ConfigMap has been read, found missing or denied
 			got := ""
 			for _, o := range awaitFirstSnapshot(t, source).ConfigMaps {
 				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)
@@ -49,6 +50,6 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 	awaitConfigMaps("headers=two,false later=three,false ")
 	cluster.Delete(t, configMap("headers", "two"))
 	awaitConfigMaps("later=three,false ")
-	wanted = nil
+	wanted = nil // makes awaitConfigMaps withdraw the request
 	awaitConfigMaps("")
 }

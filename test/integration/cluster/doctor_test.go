@@ -23,9 +23,9 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	cluster.Install(t, snapshot.Kinds()...) // creates the CRDs
 	shop := cluster.Namespace(t, "shop")
 	settings := newConfig("", []string{shop}, "") // watches one namespace; there is no kubeconfig yet, and no default certificate
-	// Apply only the first part of the manifest, which creates the ServiceAccount without any role.
-	// That part ends at the next document that starts with a comment.
-	const commandInHeader = "test"
+	// Apply only the first part of the RBAC manifest, which creates the ServiceAccount without any role. That part ends where the next YAML
+	// document starts with a comment.
+	const commandInHeader = "test" // appears only in the manifest's header comment
 	manifest := string(rbac.YAML(rbac.From(settings), commandInHeader))
 	account, _, _ := strings.Cut(manifest, "---\n# ")
 	cluster.Apply(t, account)
@@ -37,7 +37,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
 		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
-	// After the hint, the report has one line for each rule, in the order of rules.
+	// After the hint, the report must have one line for each entry of rules, in the same order.
 	reportedMissing := 0
 	for i, line := range lines["rbac"][1:] {
 		want := doctor.Fail

@@ -21,7 +21,8 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := applyShippedRoles(t, cluster)
-	leader := startEdgeHost(t, kubeconfig, "host-1", nil) // nil keeps the default configuration
+	// The host runs the cluster watcher (leader.source) and the status writer. The argument nil keeps the writer's default configuration.
+	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 	leader.awaitLeadership(t)
 	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 	oldProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist")
@@ -30,7 +31,7 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 	awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: "+oldProblem.Message,
 		"Warning Unsupported 1: "+recentProblem.Message)
 
-	// Backdate the first Event: seen 4 times, most recently 40 minutes ago.
+	// Backdate the Event of oldProblem, so that it was observed 4 times, most recently 40 minutes ago.
 	list, err := cluster.Client.EventsV1().Events(shop).List(t.Context(), metav1.ListOptions{})
 	product.Must(t, err)
 	for _, event := range list.Items {
@@ -47,7 +48,8 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 		}
 	}
 	want := []string{"Warning BackendNotFound 5: " + oldProblem.Message, "Warning Unsupported 1: " + recentProblem.Message}
-	// Change the leader twice. The old Event must be refreshed only once. The Event of an extra problem shows that each leader has written.
+	// Change the leader twice. The first new leader must refresh the old Event, which raises its count to 5. The second must leave it alone.
+	// Each leader also reports an extra problem. The Event of that problem proves that the leader has started writing.
 	for _, name := range []string{"host-2", "host-1"} {
 		leader.stop()
 		leader = startEdgeHost(t, kubeconfig, name, nil)

@@ -42,6 +42,7 @@ func newControlPlaneNode(t *testing.T, cluster *apiserver.Cluster, address strin
 
 func (n *controlPlaneNode) url() string { return "https://" + n.Addr().String() }
 
+// Accept wraps each connection, so that the node can go silent.
 func (n *controlPlaneNode) Accept() (net.Conn, error) {
 	conn, err := n.Listener.Accept()
 	return nodeConn{conn, n}, err
@@ -54,6 +55,7 @@ type nodeConn struct {
 }
 
 func (c nodeConn) Read(p []byte) (int, error) {
+	// While the node is silent, the loop discards what it has read, and keeps blocking.
 	for {
 		if n, err := c.Conn.Read(p); err != nil || !c.node.silent.Load() {
 			return n, err
@@ -112,7 +114,8 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	second := newControlPlaneNode(t, cluster, "127.0.0.3:0") // must work although this IP is not in the API server's certificate
 	_, port, _ := net.SplitHostPort(second.Addr().String())
 
-	// A server with another CA is listed first, and must never get a request.
+	// A server with another CA is listed first, and must never get a request. An EndpointSlice has one port for all its addresses, so move
+	// that server to the port of the second node.
 	untrusted := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		t.Error("a server with another CA got a request")
 	}))
@@ -136,6 +139,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	watchConfig := kubewatch.Config{
 		Kubeconfig: settings.Kubeconfig, Namespaces: settings.Namespaces, ServersFile: assemble.PathsOf(settings).APIServers, SaveServers: true,
 	}
+	// awaitActiveServer waits until a watcher uses the URL server, and knows the URL other as an alternative.
 	awaitActiveServer := func(source *kubewatch.Source, server, other string) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -166,7 +170,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	_, err = source.Client().NetworkingV1().Ingresses(shop).Get(t.Context(), "web", metav1.GetOptions{})
 	product.Must(t, err) // the status writer and ACME use this client
 
-	// The edge host reboots while the first server is still down.
+	// Imitate a reboot of the edge host while the first server is still down. A new watcher must find the second server in ServersFile.
 	product.Must(t, first.Close())
 	watchConfig.SaveServers = false
 	rebooted, _ := startSource(t, watchConfig)

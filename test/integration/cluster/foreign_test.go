@@ -30,6 +30,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	fixture.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	policy := "---\n{apiVersion: gateway.envoyproxy.io/v7, kind: SecurityPolicy, metadata: {name: office}, " +
 		"spec: {targetRefs: [{kind: HTTPRoute, name: shop}], authorization: {defaultAction: Deny}}}\n"
+	// plainGateway is the spec of a Gateway with one HTTP listener. Its class, "ours", is created below.
 	fixture.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+
 		fixture.manifest("Gateway/web", plainGateway)+
 		fixture.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
@@ -39,9 +40,10 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	}
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
 
-	// Create the GatewayClass last, so that the host starts listing routes and policies at the same time. The route must be closed even
-	// in the first snapshot that contains it.
+	// The host watches routes and policies only once it has a GatewayClass. Create the class last, so that the host starts listing both at the
+	// same time. The route must be closed even in the first snapshot that contains it.
 	fixture.grantAllExcept(t, "") // grants every permission
+	// The host watches the cluster (Source), saves the objects in stateDir, and writes statuses.
 	edgeDaemon := fixture.startHost(t)
 	awaitFirstSnapshot(t, edgeDaemon.Source)
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass))
@@ -60,7 +62,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 
 	// Restart without permission to read the policies, as with the roles of an earlier release. The copy on disk keeps the route closed.
 	options := rbac.From(fixture.settings)
-	options.GatewayServices = true
+	options.GatewayServices = true // as in grantAllExcept, so that only the one rule differs
 	rule, verbs := rbac.Rule{Group: kind.Group, Resource: kind.Resource}, []string{"list", "watch"}
 	fixture.Apply(t, rolesWithout(t, options, &rule, verbs))
 	awaitPermission(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs, false) // waits until the access is denied

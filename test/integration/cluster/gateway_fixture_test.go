@@ -35,8 +35,8 @@ type gatewayFixture struct {
 	settings config.Config
 	stateDir string // where the host saves the Gateway API objects that it has read
 	version  string // the Gateway API version that the test uses, such as "v1"
-	// servingState is the fake response to the status writer's query whether a Gateway's listeners are served. It determines the
-	// Programmed condition. The zero value means that all listeners are served.
+	// The status writer asks whether a Gateway's listeners are served, and sets the Programmed condition accordingly. servingState holds the
+	// fake response to that question. An empty Response means that all listeners are served.
 	servingState atomic.Pointer[programmed.Response]
 }
 
@@ -68,6 +68,7 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 	product.Must(t, err)
 	builder := compose.New(routing.BuildOptions(g.settings))
 	stopSource, stopWriter := runInBackground(t, source.Run), runInBackground(t, writer.Run)
+	// This loop stands in for the daemon's reconcile loop. After each change in the cluster, it builds the model and updates the statuses.
 	runInBackground(t, func(ctx context.Context) error {
 		for {
 			select {
@@ -90,7 +91,7 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 func (g *gatewayFixture) grantAllExcept(t *testing.T, except string) {
 	t.Helper()
 	options := rbac.From(g.settings)
-	options.GatewayServices = true
+	options.GatewayServices = true // includes the permission to manage the Services of Gateways
 	if except == "" {
 		g.Apply(t, rolesWithout(t, options, nil, nil)) // removes no rule
 		awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
@@ -109,6 +110,7 @@ func (g *gatewayFixture) manifest(id, spec string) string {
 		snapshot.GatewayGroup, g.version, kind, name, spec)
 }
 
+// dynamicClientFor returns a client for the kind in an id such as "Gateway/web", and the object's name.
 func (g *gatewayFixture) dynamicClientFor(id string) (client dynamic.ResourceInterface, name string) {
 	kindName, name, _ := strings.Cut(id, "/")
 	kind, _ := snapshot.KindNamed(kindName)
@@ -141,6 +143,7 @@ func (g *gatewayFixture) getJSONPath(t *testing.T, id, template string) string {
 	return out.String()
 }
 
+// awaitJSONPath waits until getJSONPath returns want.
 func (g *gatewayFixture) awaitJSONPath(t *testing.T, id, template, want string) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -162,6 +165,7 @@ func (g *gatewayFixture) patch(t *testing.T, id, operations string, subresource 
 	product.Must(t, err)
 }
 
+// awaitEvent waits until the object has an Event that contains text.
 func (g *gatewayFixture) awaitEvent(t *testing.T, id, text string) {
 	t.Helper()
 	awaitText(t, text, func() any { return listEvents(t, g.Cluster, "default", g.getJSONPath(t, id, "{.metadata.uid}")) })

@@ -65,6 +65,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.UnreadableKinds)
 	}
+	// Install the CRDs in older API versions. The host still lacks the roles, which is only worth a log line.
 	var oldKinds []snapshot.Kind
 	for _, name := range []string{"GatewayClass", "Gateway", "HTTPRoute", "BackendTLSPolicy"} {
 		kind, _ := snapshot.KindNamed(name)
@@ -97,6 +98,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	g.grantAllExcept(t, "") // grants everything
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents[*]."+acceptedCondition+".status}", "True")
 
+	// Upgrade to the current CRDs.
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
 	g.version = "v1" // The new CRDs no longer serve the old version of BackendTLSPolicy, v1alpha3.
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
@@ -111,17 +113,19 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 // testRouteStatus checks that headgate updates only its own entries in a route's status, and preserves those of other controllers.
 func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
+	// parentStatus returns an entry for the route's status.parents. It has two conditions from 2020: example.org/Seen and Accepted.
 	parentStatus := func(parent, controller string) string {
 		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`,
 			parent, controller, otherControllersCondition, strings.Replace(otherControllersCondition, "example.org/Seen", "Accepted", 1))
 	}
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
+	// Write a status with four entries. Those for "z" and "a" belong to another controller, and those for "stale" and "web" to headgate.
 	g.patch(t, route, fmt.Sprintf("{op: add, path: /status, value: {parents: [%s, %s, %s, %s]}}",
 		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
 		parentStatus("a", "example.org/other")), "status")
 	host := g.startHost(t)
-	// headgate removes its entry for the former parent "stale". In its entry for "web", it keeps the foreign condition and the time of
-	// Accepted.
+	// headgate must remove its entry for "stale", which is not a parent of the route. The entry for "web" then has the index 1. In it,
+	// headgate must keep the condition Seen and the time of Accepted, and add a condition for the missing backend "absent".
 	g.awaitJSONPath(t, route,
 		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
@@ -133,9 +137,11 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
 		g.awaitJSONPath(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
 	}
+	// The watcher must keep the same pointer if only the status of an object changes.
 	if awaitFirstSnapshot(t, host.Source).HTTPRoutes[0] != before {
 		t.Error("a status made a new version of the route")
 	}
+	// When the route leaves the Gateway "web", headgate removes that entry too.
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: z}]"))
 	g.awaitJSONPath(t, route, parents, "z a")
 	// The GatewayClass got its status in the previous step, so this host must not have logged a write to it.
@@ -149,12 +155,13 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	const gateway = "Gateway/second"
 	// This template gives the reason of the Gateway, a colon, and the reason of each listener, as in "Programmed: Programmed Pending".
 	const programmedReasons = "{.status." + programmedCondition + ".reason}: {.status.listeners[*]." + programmedCondition + ".reason}"
-	g.servingState.Store(&programmed.Response{Pending: "not yet"})
+	g.servingState.Store(&programmed.Response{Pending: "not yet"}) // no listener is served, for this reason
 	host := g.startHost(t)
 	g.Apply(t, g.manifest(gateway, "gatewayClassName: ours, allowedListeners: {namespaces: {from: Same}}, "+
 		"listeners: [{name: a, port: 81, protocol: HTTP}, {name: b, port: 82, protocol: HTTP}]")+
 		g.manifest("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
 	g.awaitJSONPath(t, gateway, "{.status.addresses[*].value} "+programmedReasons, "192.0.2.10 Pending: Pending Pending")
+	// Add a condition of another controller, with the reason Seen. It must survive the following updates.
 	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+otherControllersCondition+"}", "status")
 	g.servingState.Store(&programmed.Response{UnservedListeners: []int{1}}) // only the second listener is not served
 	g.awaitJSONPath(t, gateway, programmedReasons, "Programmed: Programmed Pending")
@@ -167,6 +174,7 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	g.servingState.Store(&programmed.Response{Pending: "nobody holds it"})
 	defer g.servingState.Store(&programmed.Response{})
 	g.startHost(t)
+	// The new route only forces a status update, which shows as one attached route.
 	g.Apply(t, g.manifest("HTTPRoute/third", "parentRefs: [{name: second}]"))
 	g.awaitJSONPath(t, gateway, "{.status.listeners[0].attachedRoutes} "+programmedReasons, "1 Programmed: Programmed Programmed")
 }
@@ -179,8 +187,9 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 	g.startHost(t)
 	g.Apply(t, usersService+g.manifest("Gateway/web", plainGateway+", infrastructure: {labels: {a: one}, annotations: {b: two}}"))
 	g.awaitEvent(t, "Gateway/web", "does not belong to the Gateway")
-	g.awaitJSONPath(t, service, "{.spec.ports[*].port}{.metadata.labels}", "1")
+	g.awaitJSONPath(t, service, "{.spec.ports[*].port}{.metadata.labels}", "1") // the user's port, and no labels
 
+	// Once the name is free, headgate creates its own Service and EndpointSlice. It also reverts an edit of the EndpointSlice.
 	g.Delete(t, usersService)
 	g.awaitJSONPath(t, service, `{.spec.ports[*].port} {.metadata.labels.a} {.metadata.annotations.b} {.metadata.ownerReferences[0].name} `+
 		`{.metadata.labels.gateway\.networking\.k8s\.io/gateway-name}`, "80 one two web web")
@@ -188,9 +197,11 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 	g.patch(t, slice, "{op: replace, path: /ports/0/port, value: 9}")
 	g.awaitJSONPath(t, slice, "{.ports[*].port}", "80")
 
+	// Replace the Gateway's label a and annotation b with the label c. The Service must lose a and b, but keep the label "theirs".
 	g.patch(t, service, "{op: add, path: /metadata/labels/theirs, value: kept}")
 	g.Apply(t, g.manifest("Gateway/web", plainGateway+", infrastructure: {labels: {c: three}}"))
 	g.awaitJSONPath(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
+	// Without spec.infrastructure, headgate deletes both objects.
 	g.Apply(t, g.manifest("Gateway/web", plainGateway))
 	g.awaitJSONPath(t, service, "", `services "web-headgate" not found`)
 	awaitText(t, "not found", func() any { return g.getJSONPath(t, slice, "") })
@@ -239,6 +250,7 @@ func (g *gatewayFixture) testRemoval(t *testing.T) {
 	host := g.startHost(t)
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents}", "[]")
 	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
+	// The Gateway keeps its address, its Programmed condition becomes Unknown, and the status of its listeners is removed.
 	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}",
 		"192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
@@ -267,6 +279,7 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	host := g.startHost(t)
 	g.awaitJSONPath(t,
 		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
+	// Build the routing model. Shared holds the settings that routes refer to, which here are only the TLS settings for the backend.
 	builder := compose.New(routing.BuildOptions(g.settings))
 	result := builder.Build(awaitFirstSnapshot(t, host.Source), time.Now())
 	if len(result.Model.Shared) != 1 {

@@ -38,6 +38,7 @@ spec:
   rules: [{host: shop.test, http: {paths: [{path: /%[1]s, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
 `
 
+// homeBasics holds the objects that both clusters have: a Secret for basic authentication, and a Gateway that needs an address.
 const homeBasics = `
 apiVersion: v1
 kind: Namespace
@@ -135,6 +136,7 @@ func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
 	return stop
 }
 
+// loadBalancerStatus returns the load balancer status of the Service db as text.
 func loadBalancerStatus(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	service, err := c.Client.CoreV1().Services("default").Get(t.Context(), "db", metav1.GetOptions{})
@@ -168,13 +170,15 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	for _, c := range []*apiserver.Cluster{blue, green} {
 		c.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways")
 	}
-	// Only blue's Service db asks for a fixed address. Green's must inherit that address when green becomes the home.
+	// Both clusters get the same site, and a Service db of type LoadBalancer. Only blue's db asks for a fixed address. Green's db must inherit
+	// that address when green becomes the home.
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
 	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(startNamedPod(t, "blue", "10.244.71.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + address}.At("10.244.71.1:5432"))
 	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(startNamedPod(t, "green-1", "10.244.72.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer"}.At("10.244.72.1:5432"))
+	// These are the two versions of headgate.yaml between which the test switches.
 	bothClusters := common +
 		fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
 			blue.KubeconfigPath, green.KubeconfigPath)
@@ -190,6 +194,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	gateway.Configure(onlyGreen)
 	gateway.expectCommand("reload", 1, "run `headgate clusters home NAME` before")
 	gateway.Configure(bothClusters)
+	// Once green has the password too, the change of the home would be safe.
 	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
 	gateway.expectCommand("clusters home green --dry-run", 0, "nothing would change")
 
@@ -206,6 +211,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	blue.Kill(t)
 	gateway.Stop()
 	gateway.Start()
+	// Source.StoredAt is set while the daemon serves from its stored copy.
 	gateway.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
 	gateway.expectCommand("status", 1, "stored copy")
 	gateway.expectCommand("clusters shift green=100", 0, "green")
@@ -226,6 +232,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		t.Errorf("the Gateway has the address %s in green, want %s", got, gatewayAddress)
 	}
 	product.AwaitText(t, green.URL, func() string { return gateway.Output("check") })
+	// Remove blue from the configuration. The daemon must accept that without a restart, and without reloading nginx.
 	gateway.Configure(onlyGreen)
 	gateway.expectCommand("reload", 0, "kubeconfig")
 	after := gateway.Settle(t)

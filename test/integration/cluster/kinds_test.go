@@ -51,7 +51,7 @@ func grantRoles(t *testing.T, cluster *apiserver.Cluster, features []snapshot.Fe
 	t.Helper()
 	options := rbac.From(newConfig("", nil, ""))
 	options.Features = features
-	cluster.Apply(t, string(rbac.YAML(options, "test")))
+	cluster.Apply(t, string(rbac.YAML(options, "test"))) // "test" appears only in the YAML's header comment
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 	awaitRoles(t, kubeconfig, rbac.Rules(options))
 	return kubeconfig
@@ -74,6 +74,7 @@ func TestEveryKindIsRead(t *testing.T) {
 	allKindsAreReadable := hasUnreadCauses(func(snapshot.Kind) snapshot.Cause { return "" })
 	fromAPI := awaitSnapshot(t, source, allKindsAreReadable)
 
+	// Read the same manifests from the folder testdata, without a cluster.
 	folder, err := manifests.New(manifests.Config{Folders: []string{"testdata"}, StateDir: t.TempDir()})
 	product.Must(t, err)
 	runInBackground(t, folder.Run)
@@ -84,6 +85,7 @@ func TestEveryKindIsRead(t *testing.T) {
 		if sampleOf(kind, fromAPI) == nil {
 			t.Errorf("no %s was read: is there one in testdata/kinds.yaml?", kind.Name)
 		}
+		// Ignore the metadata, to which the API server adds fields such as the UID.
 		if diff := cmp.Diff(sampleOf(kind, fromAPI), sampleOf(kind, fromFiles),
 			cmpopts.IgnoreTypes(snapshot.Meta{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
 			t.Errorf("%s (-API +manifests):\n%s%v", kind.Name, diff, fromFiles.Faults)
@@ -160,7 +162,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	cluster := apiserver.Start(t)
 	kubeconfig := grantRoles(t, cluster, nil) // the basic roles, without optional kinds
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
-	// The arguments are the expected reasons why built-in and custom kinds cannot be read. "" means readable.
+	// awaitCauses waits until the built-in and the custom optional kinds are unreadable for the given reasons. "" means readable.
 	awaitCauses := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
 		t.Helper()
 		s := awaitSnapshot(t, source, hasUnreadCauses(func(kind snapshot.Kind) snapshot.Cause {
@@ -175,7 +177,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		return s
 	}
 
-	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled)
+	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled) // neither the roles nor the CRDs exist yet
 	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"]
 	warnsAbout := func(index int, resource string) bool {
 		return lines[index].Verdict == doctor.Warn && strings.Contains(lines[index].Message, "may not list, watch "+resource)
@@ -183,6 +185,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	if len(lines) != 2 || !warnsAbout(0, "nodes") || !warnsAbout(1, "configmaps") {
 		t.Errorf("doctor should warn about nodes and ConfigMaps only: %v", lines)
 	}
+	// Install the CRDs, but not yet the roles.
 	cluster.Install(t, snapshot.Kinds()...)
 	cluster.Apply(t, product.Read(t, "testdata/kinds.yaml"))
 	awaitCauses(snapshot.Forbidden, snapshot.Forbidden)
@@ -190,6 +193,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		t.Errorf("the missing rule was logged %d times", n)
 	}
 
+	// Grant the roles. Nodes stand for the built-in kinds, and Calico's BlockAffinities for the custom kinds.
 	grantRoles(t, cluster, allFeatures())
 	if s := awaitCauses("", ""); len(s.Nodes) != 1 || len(s.BlockAffinities) != 1 {
 		t.Errorf("readable, but not read: %+v", s)
@@ -211,6 +215,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	awaitCauses("", "")
 	awaitSnapshot(t, source, hasNodes(""))
 
+	// When a CRD is deleted, the objects of its kind disappear.
 	for _, kind := range snapshot.Kinds() {
 		if kind.IsCustomResource {
 			cluster.Delete(t, apiserver.CRD(kind))
@@ -221,8 +226,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	}
 }
 
-// The API group projectcalico.org/v3 is served either by CRDs or by Calico's aggregated API server. The latter only mirrors the v1
-// CRDs, so headgate must ignore it. With real v3 CRDs and roles that do not cover them, doctor must warn.
+// The API group projectcalico.org/v3 is served either by CRDs or by Calico's aggregated API server. That server only mirrors the v1 CRDs,
+// so headgate must ignore it. If the cluster has real v3 CRDs, and the roles do not cover them, doctor must warn.
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -236,6 +241,7 @@ func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	awaitRoles(t, kubeconfig, slices.DeleteFunc(rbac.Rules(options), func(r rbac.Rule) bool { return r.Kind == snapshot.BlockAffinityV3 }))
 	v3, _ := snapshot.KindNamed(snapshot.BlockAffinityV3)
 
+	// First, register an aggregated API server that is down, because its Service does not exist.
 	const aggregated = `
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
@@ -253,8 +259,8 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("an aggregated API server that is down is taken for the CRDs")
 	}
 	cluster.Delete(t, aggregated)
-	// headgate recognizes the real CRDs by a second resource in the group, IPAMBlocks (RequiredSibling), which the aggregated server lacks.
-	// Imitate that server by installing only BlockAffinities.
+	// Next, imitate an aggregated server that is up. headgate recognizes the real CRDs by a second resource in the group, IPAMBlocks, which
+	// that server lacks. RequiredSibling names this resource. With the field cleared, Install creates only the CRD for BlockAffinities.
 	mirror := v3
 	mirror.RequiredSibling = ""
 	cluster.Install(t, mirror)
@@ -262,6 +268,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("a group without IPAMBlocks is taken for the CRDs")
 	}
 
+	// Finally, install the real CRDs. The Node only shows when the watcher has read the cluster.
 	cluster.Install(t, v3)
 	cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}")
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: options.Features})

@@ -77,18 +77,21 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
 		tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
-	// hasSecrets checks that a snapshot has exactly these Secrets, each written as "NAME TYPE CA". Only "users" has a ca.crt, "one".
+	// hasSecrets checks that a snapshot has exactly these Secrets. Each is written as "NAME TYPE CA", where CA is the value of its ca.crt. The
+	// Secret "users" has the ca.crt "one". The TLS Secrets have none, so their entries end in a space.
 	const tls = " kubernetes.io/tls "
 	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
 	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
+	// Secrets names the default certificate. Writes lists the write permissions that the watcher checks periodically.
 	watchConfig := kubewatch.Config{
 		Kubeconfig: f.edge1Kubeconfig, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
 		Writes: []kubewatch.Permission{{Verb: "patch", Resource: "services/status"}},
 	}
-	source, _ := startSource(t, watchConfig)
+	source, _ := startSource(t, watchConfig)                      // the watcher, which publishes the cluster's objects as snapshots
 	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}}) // an Opaque Secret is read only on request
 	awaitSnapshot(t, source, allSecrets)
-	// The namespace shop is granted, so its certificate must be in every snapshot, even while the permissions change.
+	// awaitSecrets waits for a snapshot that passes the check. The namespace shop has a grant, so its certificate must be in every snapshot on
+	// the way, even while the permissions change.
 	awaitSecrets := func(want func(*snapshot.Snapshot) error) {
 		t.Helper()
 		awaitSnapshot(t, source, func(now *snapshot.Snapshot) error {
@@ -103,9 +106,11 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 		product.Must(t, f.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
 
+	// Switch to the mode "granted". bootstrap must warn that hosts of release 0.4 or older do not work in that mode.
 	grantedModeFlags := "--secrets granted --set defaultCertificate=" + certs + "/default"
 	runBootstrap(t, f.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
 	awaitSecrets(grantedSecrets)
+	// Health lists the denied watches of required kinds in Forbidden. A namespace without a grant must appear in the snapshot instead.
 	if h := source.Health(); len(h.Forbidden) > 0 || !awaitFirstSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
@@ -127,9 +132,10 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	awaitSecrets(grantedSecrets)
 	f.Apply(t, secretsGrant(shop))
 
+	// Switch back to the mode "all". That removes the empty role that replaced the role for Secrets, and restores the deleted bindings.
 	runBootstrap(t, f.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
 	awaitSnapshot(t, source, allSecrets)
-	product.AwaitText(t, "[]", missingPermissions)
+	product.AwaitText(t, "[]", missingPermissions) // the list is empty again
 
 	t.Log("deleting only the binding for Secrets also selects the mode")
 	unbind("headgate-secrets")
@@ -146,12 +152,14 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
 	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 
-	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // the patch that kubectl apply would send for the default roles
+	// With the default roles, `kubectl apply` would send this patch. It must fail, because the roleRef of a binding is immutable.
+	bindToAllSecrets := []byte(`{"roleRef":{"name":"headgate-secrets"}}`)
 	bindings := f.Client.RbacV1().ClusterRoleBindings()
-	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, widen, metav1.PatchOptions{})
+	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, bindToAllSecrets, metav1.PatchOptions{})
 	if !apierrors.IsInvalid(err) {
 		t.Errorf("applying the default roles must not lift the limit: %v", err)
 	}
+	// `headgate doctor` must list the readable Secrets, and say how to revoke the host's token. Its lines are grouped by area.
 	lines := runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))
 	report := fmt.Sprint(lines["rbac"], lines["token"])
 	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
@@ -168,6 +176,7 @@ func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
 		return strings.Replace(ingress(wiki, name, name+".test"), "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
 	}
 	const prefix = "nginx.ingress.kubernetes.io/"
+	// The Ingress "open" redirects, and needs no Secret. The Ingress "locked" requires a password from the Secret "users".
 	f.Apply(t, annotated("open", prefix+"permanent-redirect: 'https://example.com'")+
 		annotated("locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: users, namespace: "+wiki+"}\nstringData: {auth: 'ann:{PLAIN}sesame'}")
@@ -179,6 +188,7 @@ func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
 	product.Must(t, g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusServiceUnavailable))
 	awaitStatusAddresses(t, f.Cluster, wiki, "open", "192.0.2.10")
 
+	// An Event on the blocked Ingress must show the command that grants the namespace. After the grant, the Ingress asks for a password.
 	locked, err := f.Client.NetworkingV1().Ingresses(wiki).Get(t.Context(), "locked", metav1.GetOptions{})
 	product.Must(t, err)
 	command := "kubectl -n " + wiki +
@@ -194,10 +204,12 @@ func (f leastPrivilegeFixture) newHostServes(t *testing.T) {
 // through its status subresource, or edit the Events of other controllers.
 func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	bank := f.Namespace(t, "bank")
+	// Create an annotated Ingress, a Service, and an Event that does not come from headgate.
 	f.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
 	f.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
 	f.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
 	client := clientOf(t, f.edge1Kubeconfig)
+	// patch sends a dry-run patch with headgate's account. The %s in path stands for the namespace.
 	patch := func(path, body string) error {
 		request := client.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(fmt.Sprintf(path, bank))
 		return request.Param("dryRun", metav1.DryRunAll).Body([]byte(body)).Do(t.Context()).Error()
@@ -221,6 +233,7 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 	})
 
+	// `headgate doctor` must warn only once the admission policy has been deleted.
 	const warning = "can change the annotations of an Ingress"
 	findings := func() string { return fmt.Sprint(runDoctor(t, newConfig(f.edge1Kubeconfig, nil, ""))["token"]) }
 	if report := findings(); strings.Contains(report, warning) {
@@ -285,20 +298,21 @@ func (f leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 // tokenIsRevokedAlone deletes the token of edge2, and checks that all other kubeconfigs keep working.
 func (f leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
 	edge2 := filepath.Join(f.kubeconfigDir, "edge2.kubeconfig")
+	// Keep copies of both kubeconfigs, because the second bootstrap below writes the files again.
 	revoked := copyKubeconfig(t, edge2)
 	beforeRenewal := copyKubeconfig(t, f.edge1Kubeconfig)
 	shared := filepath.Join(t.TempDir(), "shared.kubeconfig")
-	runBootstrap(t, f.KubeconfigPath, "--out "+shared, 0)
+	runBootstrap(t, f.KubeconfigPath, "--out "+shared, 0) // without --hosts, bootstrap writes one kubeconfig for all hosts
 	product.Must(t, f.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
 	runBootstrap(t, f.KubeconfigPath, "--hosts edge1,edge2 --out "+f.kubeconfigDir, 0,
 		"unchanged Secret headgate-system/headgate-host-edge1", "created Secret headgate-system/headgate-host-edge2")
 
-	use := func(kubeconfig string) error {
+	listServices := func(kubeconfig string) error {
 		_, err := clientOf(t, kubeconfig).CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
 		return err
 	}
-	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(use(revoked)) })
+	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(listServices(revoked)) })
 	for _, kubeconfig := range []string{beforeRenewal, f.edge1Kubeconfig, edge2, shared} {
-		product.Must(t, use(kubeconfig))
+		product.Must(t, listServices(kubeconfig))
 	}
 }

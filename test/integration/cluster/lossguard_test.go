@@ -51,9 +51,9 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 		allIngresses += ingress(shop, fmt.Sprintf("i%02d", i), fmt.Sprintf("h%02d.test", i))
 	}
 	cluster.Apply(t, allIngresses)
-	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}})
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}}) // the cluster watcher
 	awaitFirstSnapshot(t, source)
-	awaitHealthy(t, source, true)
+	awaitHealthy(t, source, true) // true waits until the watcher is healthy, and false until it is unhealthy
 	guard, log := startLossGuard(t, source)
 	awaitIngressCount(t, guard, ingressCount)
 
@@ -67,11 +67,12 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 
 	// Kill the API server, and delete the Ingresses while the watcher reconnects.
 	cluster.Kill(t)
-	awaitHealthy(t, source, false) // waits until the watcher is unhealthy
+	awaitHealthy(t, source, false)
 	awaitIngressCount(t, guard, ingressCount)
 	cluster.Resume(t)
 	cluster.Delete(t, allIngresses)
 	awaitHealthy(t, source, true)
+	// The watcher itself sees that the Ingresses are gone, but the guard must keep returning them.
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 		if n := len(s.Ingresses); n > 0 {
 			return fmt.Errorf("%d Ingresses are left", n)
@@ -80,12 +81,14 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 	})
 	awaitIngressCount(t, guard, ingressCount)
 	got := guard.Condition()
+	// Held counts what the guard is holding back, and Why gives its reason. Each Ingress has one route.
 	if got.Held().Routes != ingressCount || got.Holds != 1 || got.Why == "" {
 		t.Errorf("condition %+v", got)
 	}
 	if !strings.Contains(log.String(), "suddenly lists far fewer objects") {
 		t.Error("the guard did not log the loss")
 	}
+	// Accept is what `headgate accept` calls. It reports the numbers before and after the deletion.
 	if accepted := guard.Accept(); accepted.Before.Routes != ingressCount || accepted.Now.Routes != 0 {
 		t.Errorf("accepted %+v", accepted)
 	}
@@ -101,7 +104,7 @@ func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
 	before := awaitFirstSnapshot(t, source)
 	awaitHealthy(t, source, true)
 	healthBefore := source.Health()
-	if healthBefore.Listed.IsZero() { // the time of the last complete listing
+	if healthBefore.Listed.IsZero() { // Listed is when the watcher last began to list all objects
 		t.Fatalf("health %+v", healthBefore)
 	}
 	source.Relist()

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// genericSecret returns a Secret like those of `kubectl create secret generic`. Tests use its ca.crt as a version marker. Its
-// oversized "password" value must not be kept in snapshots.
+// genericSecret returns a Secret like those of `kubectl create secret generic`. Tests use the value of its ca.crt to tell versions of the
+// Secret apart. Its "password" is too large for any filter to use, so snapshots must leave that value out.
 func genericSecret(namespace, name, secretType, ca string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -46,6 +46,7 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 // shared_test.go runs this function as a subtest.
 func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
+	// "peers" is requested below, and "private" is never requested. The last argument of genericSecret is the value of ca.crt.
 	cluster.Apply(t, genericSecret(shop, "peers", "Opaque", "one")+genericSecret(shop, "private", "Opaque", "no")+
 		genericSecret(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: applyShippedRoles(t, cluster)})
@@ -54,6 +55,7 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	if err := hasSecrets(tlsSecret)(s); err != nil {
 		t.Error(err)
 	}
+	// The Secret "missing" does not exist yet.
 	wanted := []snapshot.Key{{Namespace: shop, Name: "missing"}, {Namespace: shop, Name: "peers"}, {Namespace: shop, Name: "usual"}}
 	requestAndWait := func() {
 		t.Helper()
@@ -74,8 +76,8 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Apply(t, genericSecret(shop, "missing", "Opaque", "found"))
 	awaitSnapshot(t, source, hasSecrets("missing Opaque found", "peers Opaque two", tlsSecret))
 
-	// Delete one Secret. Recreate another as a TLS Secret, and then as Opaque again. The two types have separate watches, and a deletion
-	// that one watch sees must not remove the object that the other has read.
+	// Delete "missing". Then recreate "peers" as a TLS Secret, and again as an Opaque Secret. The two types have separate watches, and a
+	// deletion that one watch sees must not remove the object that the other watch has read.
 	cluster.Delete(t, genericSecret(shop, "missing", "Opaque", ""))
 	awaitSnapshot(t, source, hasSecrets("peers Opaque two", tlsSecret))
 	cluster.Delete(t, genericSecret(shop, "peers", "Opaque", "two"))
@@ -92,8 +94,9 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 		t.Errorf("reading Secrets by name is taken for trouble: %+v", h)
 	}
 
-	// A relist uses a new connection, which must read the requested Secrets before it replaces the old connection.
-	// The first snapshot exists by now, so awaitFirstSnapshot simply returns the current one.
+	// A relist uses a new connection, which must read the requested Secrets before it replaces the old connection. Health().Listed is when the
+	// current connection began listing, so it changes at that switch. The first snapshot exists by now, so awaitFirstSnapshot simply returns
+	// the current one.
 	before, listed := awaitFirstSnapshot(t, source), source.Health().Listed
 	source.Relist()
 	product.Eventually(t, func() error {
@@ -106,6 +109,7 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 		return nil
 	})
 
+	// Once nothing is requested, only the TLS Secret remains.
 	source.Want(nil)
 	awaitSnapshot(t, source, hasSecrets(tlsSecret))
 	loggedPassword := strings.Contains(log.String(), "no filter reads") // the beginning of the value in genericSecret

@@ -62,9 +62,9 @@ spec:
 	g.awaitEvent(t, ingress, "PolicyNotFound")
 	g.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 
-	// With full permissions, the policy is accepted, and status.users counts the two references.
-	// The status lists three condition types, and has observed generation 1.
-	g.grantAllExcept(t, "")
+	// With full permissions, the policy is accepted and its references are resolved. In the expected text, "2" is status.users, which counts
+	// the Ingress and the HTTPRoute. The types of the three conditions follow, and then the observed generation, 1.
+	g.grantAllExcept(t, "") // grants everything
 	conditions := conditionPath("Accepted") + ", " + conditionPath("ResolvedRefs")
 	g.awaitJSONPath(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
 		"True Accepted, True ResolvedRefs, 2 Accepted ResolvedRefs Ready 1")
@@ -77,7 +77,8 @@ spec:
 		t.Errorf("kubectl get would print %s, want %s", table, want)
 	}
 
-	// The API server must not prune these misspelled or null fields. The policy would then look valid, and allow more than intended.
+	// headgate must reject each of these specs, which have a misspelled or null field. The API server must not prune such a field, because the
+	// policy would then look valid, and allow more than intended.
 	for spec, message := range map[string]string{
 		"clients: {deny: [10.0.0.1]}, maintenanse: {}":            `spec.maintenanse: the field is unknown; did you mean "maintenance"?`,
 		"clients: {deny: [10.0.0.1], alow: [10.0.0.2]}":           "spec.clients.alow: the field is unknown",

@@ -110,9 +110,11 @@ func TestNamespacedRoles(t *testing.T) {
 		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
 		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist") // 1 is the Event's count
 		leader.stop()
-		// Both statuses must be empty: the leader has cleared the first, and has never written the second.
+		// Without further arguments, awaitStatusAddresses expects a status without addresses. The leader has cleared the status in shop when it
+		// stopped, and has never written the status in the namespace "other".
 		awaitStatusAddresses(t, cluster, shop, "a")
 		awaitStatusAddresses(t, cluster, other, "a")
+		// "refuses" is part of the log message about a forbidden write.
 		if h := leader.source.Health(); len(h.Forbidden) > 0 || strings.Contains(leader.log.String(), "refuses") {
 			t.Errorf("something was refused: %v", h.Forbidden)
 		}
@@ -216,7 +218,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	for variant, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
 		options := rbac.From(newConfig("", namespaces, ""))
 		options.Account.Name = "headgate-" + variant
-		completeRoles := rolesWithout(t, options, nil, nil)
+		completeRoles := rolesWithout(t, options, nil, nil) // removes nothing
 		cluster.Apply(t, completeRoles)
 		kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 		awaitRoles(t, kubeconfig, rbac.Rules(options))
@@ -260,8 +262,8 @@ func verbSetsToRemove(rule rbac.Rule, variant string) [][]string {
 	return sets
 }
 
-// rolesWithout returns headgate's roles as a JSON manifest, with the given verbs removed from the rule target. If target is nil, the
-// roles are complete.
+// rolesWithout returns headgate's roles as a JSON manifest, with the given verbs removed from the rule that equals target. If target is
+// nil, the roles are complete.
 func rolesWithout(t *testing.T, options rbac.Options, target *rbac.Rule, verbs []string) string {
 	t.Helper()
 	text, err := rbac.JSON(options)
@@ -292,6 +294,7 @@ func rolesWithout(t *testing.T, options rbac.Options, target *rbac.Rule, verbs [
 				matches++
 				rule["verbs"] = slices.DeleteFunc(rule["verbs"].([]any), func(v any) bool { return slices.Contains(verbs, v.(string)) })
 			}
+			// A rule without verbs is invalid, so drop it.
 			if len(rule["verbs"].([]any)) > 0 {
 				kept = append(kept, rule)
 			}
@@ -354,7 +357,8 @@ func awaitMissingRuleReport(
 	}
 	if slices.Contains(removedVerbs, "watch") {
 		source, log := startSource(t, watchConfig)
-		// Want asks the source to read a Secret or a ConfigMap by name, as the daemon does when an Ingress refers to it.
+		// Want asks the source to read a Secret or a ConfigMap by name, as the daemon does when an Ingress refers to it. A missing permission for
+		// Secrets is reported in the snapshot. For all other kinds, the source logs the rule that it needs.
 		if rule.Kind == "Secret" {
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
 			product.Until(t, "the namespace is reported as forbidden", func() bool {
@@ -383,6 +387,7 @@ func awaitMissingRuleReport(
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
+	// An EdgePolicy gets its status only from a host that also builds the routing model, so use the host of the Gateway API tests.
 	if rule.Kind == snapshot.KindEdgePolicy {
 		policy := edgePolicy(shop, "p", "maintenance: {}")
 		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
@@ -392,7 +397,7 @@ func awaitMissingRuleReport(
 		product.AwaitText(t, "may not patch edgepolicies/status", h.log.String)
 		return
 	}
-	patchStatus(t, cluster, shop, "a", "null")
+	patchStatus(t, cluster, shop, "a", "null") // clears the status of the Ingress
 	leader := startEdgeHostWithConfig(t, watchConfig, "host-"+strings.Join(removedVerbs, "-"),
 		func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {
@@ -410,7 +415,7 @@ func awaitMissingRuleReport(
 		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano) // differs from the Events of earlier subtests
 		leader.setProblems(problemOf(object, problem.BackendNotFound, message))
-		// To make the writer patch an Event, let the problem end and then return.
+		// Creating an Event needs nothing more. To make the writer patch an Event, clear the problem, and then report it again.
 		if !slices.Contains(removedVerbs, "create") {
 			awaitEventSuffix(t, cluster, shop, object.UID, message)
 			leader.setProblems() // clears the problem

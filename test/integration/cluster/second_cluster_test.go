@@ -36,8 +36,9 @@ func startEmptyPod(t *testing.T, ip string) (address string) {
 	return listener.Addr().String()
 }
 
-// testSecondClusterCommands tests the CLI against a daemon with two clusters. "blue" is a manifest folder that defines the routes (the
-// home cluster). "green" is a real cluster that only provides endpoints, with minimal roles. At first, green lacks the Service cart.
+// testSecondClusterCommands tests the CLI against a daemon with two clusters. "blue" is a folder of manifests. It is the home cluster,
+// which means that it defines the routes. "green" is a real cluster that only provides endpoints, with minimal roles. At first, green lacks
+// the Service cart.
 func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
@@ -63,13 +64,14 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	}
 	awaitCommandOutput("clusters", "green does not serve "+shop+"/cart")
 	awaitCommandOutput("check", "green: 1 of 2 Services are missing")
-	// `headgate compare` checks whether the clusters respond alike. It can direct requests to one cluster only if its client IP is listed
-	// in the setting clusterTestNetworks, so for now its output must point to that setting.
+	// `headgate compare` checks whether the clusters respond alike. To do so, it must direct its requests to a chosen cluster. The proxy
+	// allows that only for client IPs in the setting clusterTestNetworks. That setting is still missing, so the output must mention it.
 	awaitCommandOutput("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
 
 	g.Configure(settings + "clusterTestNetworks: [127.0.0.0/8]\nreach: {companions: true}")
 	product.Must(t, g.Command("reload").Run())
 	g.Settle(t)
+	// web responds alike in both clusters, but cart does not exist in green.
 	awaitCommandOutput("compare --cluster green --host web.test --rate 1000", "with status 200")
 	awaitCommandOutput("compare --cluster green --host cart.test --rate 1000", "differs")
 	// Shifting all traffic to green must point out the missing Service.
@@ -82,8 +84,8 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 		}
 	}
 
-	// Now add cart to green. It is reached through a NodePort, so headgate must create a "companion" Service of that type. That fails
-	// until `bootstrap --companions` grants the permission.
+	// Now add cart to green. Its annotation asks to be reached through a NodePort, so headgate must create a "companion" Service of that type.
+	// That fails until `bootstrap --companions` grants the permission. A NodePort also needs a Node, so create one first.
 	_, err := green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "worker"},
 		Status: corev1.NodeStatus{

@@ -97,6 +97,7 @@ func awaitEvents(t *testing.T, cluster *apiserver.Cluster, namespace, uid string
 	})
 }
 
+// problemOf returns a problem of an Ingress, which the status writer turns into an Event.
 func problemOf(object *snapshot.Ingress, reason problem.Reason, message string) problem.Problem {
 	return problem.Problem{
 		Object: problem.Object{Kind: "Ingress", Namespace: object.Namespace, Name: object.Name, UID: object.UID},
@@ -133,7 +134,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 			t.Errorf("%q holds the Lease after the leader has stopped, want no holder", *holder)
 		}
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
-		if strings.Contains(leader.log.String(), "refuses") {
+		if strings.Contains(leader.log.String(), "refuses") { // the log message for a forbidden write contains this word
 			t.Error("something was refused")
 		}
 	})
@@ -144,6 +145,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 	})
 }
 
+// assertUnneededOperationsForbidden checks that the API server forbids the client a sample of operations that headgate never needs.
 func assertUnneededOperationsForbidden(t *testing.T, client kubernetes.Interface, namespace string) {
 	t.Helper()
 	ctx := t.Context()
@@ -188,6 +190,8 @@ func assertUnneededOperationsForbidden(t *testing.T, client kubernetes.Interface
 	}
 }
 
+// testLeaderHandover runs two hosts, which both have ClearOnStop set. That setting makes the last host remove the addresses when it stops.
+// A leader that hands over to another host must leave them in place.
 func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
@@ -213,7 +217,7 @@ func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
 	// The leader corrects a status that someone else has changed.
 	patchStatus(t, cluster, shop, "a", `[{"ip":"198.51.100.1"}]`)
 	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
-	// The same addresses in a different order must not cause a write.
+	// The same addresses in a different order must not cause a write. The version is compared again after the handover.
 	patchStatus(t, cluster, shop, "a", `[{"hostname":"edge.example.org"},{"ip":"192.0.2.10"}]`)
 	version := stableResourceVersion(t, cluster, shop, "a")
 
@@ -256,6 +260,8 @@ func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, 
 	return last
 }
 
+// testStatusIsClearedAfterClassChange checks that the writer removes its addresses from an Ingress that moves to another class. The Ingress
+// "never" belongs to another class from the start, but has the same addresses in its status.
 func testStatusIsClearedAfterClassChange(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test")+
@@ -293,6 +299,7 @@ func testEventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	leader.awaitLeadership(t)
 	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 	long := strings.Repeat("ü", 1000)
+	// The second problem has the overlong message. The third concerns a manifest file, which has no UID and therefore gets no Event.
 	problems := []problem.Problem{
 		problemOf(object, problem.Unsupported, "annotation x is not served yet"),
 		{
@@ -320,7 +327,7 @@ func testEventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 		}
 		return nil
 	})
-	// A new message with the same reason gets its own Event. No Resolved Event is written for the old message.
+	// A new message with the same reason gets its own Event, and no Resolved Event is written for the old message. That makes three Events.
 	leader.setProblems(problemOf(object, problem.Unsupported, "annotation y is not served yet"), problems[1])
 	product.Eventually(t, func() error {
 		got := listEvents(t, cluster, shop, object.UID)

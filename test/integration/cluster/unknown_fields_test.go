@@ -22,6 +22,8 @@ func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 		kind, _ := snapshot.KindNamed(name)
 		fixture.Install(t, kind) // creates the kind's CRD
 	}
+	// ourClass is the spec of a GatewayClass for headgate. Each listener has one field that headgate does not know: "filters" from a newer
+	// release, "frontendValidation" from an older release, and the made-up, harmless "newDefault".
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass)+fixture.manifest("Gateway/web", `gatewayClassName: ours, listeners: [
 		{name: newer, port: 8001, protocol: HTTP, filters: {requests: [{type: ExternalAuth}]}},
 		{name: older, port: 8002, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: ca}]}}},

@@ -12,7 +12,7 @@ import (
 func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	// Too old: the CRD does not serve v1.
+	// Too old: install a GatewayClass CRD that serves only v1beta1, and not v1.
 	kind, _ := snapshot.KindNamed("GatewayClass")
 	kind.Version = "v1beta1"
 	cluster.Install(t, kind)
@@ -20,7 +20,7 @@ func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
 	const noFlags, wantExitCode = "", 0
 	runBootstrap(t, cluster.KubeconfigPath, noFlags, wantExitCode, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
 
-	// Too new: the CRD serves v1, and its annotation names a future release.
+	// Too new: the CRD also serves v1, and its annotation names a future release. apiserver.CRD returns the YAML of the CRD from above.
 	newer := strings.Replace(apiserver.CRD(kind), "annotations: {", "annotations: {gateway.networking.k8s.io/bundle-version: v1.99.0, ", 1)
 	// The CRD's manifest ends with the list spec.versions, so appending an item adds a version.
 	cluster.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+

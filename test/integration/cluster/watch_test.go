@@ -82,6 +82,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 	}) {
 		t.Errorf("an EndpointSlice of type FQDN must be reported, got %v", s.Faults)
 	}
+	// The source must know the IP address of its API server.
 	if got := source.APIServers(); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("127.0.0.1")}) {
 		t.Errorf("API servers %v", got)
 	}
@@ -158,7 +159,7 @@ func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
 	before := awaitFirstSnapshot(t, source)
-	awaitHealthy(t, source, true)
+	awaitHealthy(t, source, true) // true waits until the source is healthy, and false until it is unhealthy
 
 	cluster.Kill(t)
 	awaitHealthy(t, source, false)
@@ -180,6 +181,7 @@ func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 		t.Error("waiting must be logged")
 	}
 
+	// After the outage, the source must catch up with both a deletion and a new object.
 	cluster.Resume(t)
 	cluster.Delete(t, ingress(shop, "b", "b.test"))
 	cluster.Apply(t, ingress(shop, "c", "c.test"))
@@ -190,7 +192,7 @@ func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 		t.Error("after a reconnect, an unchanged object must keep its pointer")
 	}
 	awaitFirstSnapshot(t, late)
-	if n := strings.Count(log.String(), "what was read last stays"); n != 1 {
+	if n := strings.Count(log.String(), "what was read last stays"); n != 1 { // a part of the log message about an outage
 		t.Errorf("one outage must be logged once, was %d times", n)
 	}
 }
@@ -257,8 +259,9 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	path := copyKubeconfig(t, originalPath)
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: path})
 	before := awaitFirstSnapshot(t, source)
-	client := source.Client()
+	client := source.Client() // the source replaces its client when it switches to another kubeconfig
 
+	// First, the file is malformed.
 	damagedAt := time.Now()
 	product.Replace(t, path, "apiVersion: v1\nkind: Config\nclusters: [")
 	product.Eventually(t, func() error {
@@ -273,7 +276,7 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Apply(t, ingress(shop, "b", "b.test"))
 	awaitSnapshot(t, source, hasHost(shop, "b", "b.test"))
 
-	// The file is now well-formed, but has an invalid token.
+	// Next, the file is well-formed, but has an invalid token.
 	validKubeconfig := product.Read(t, originalPath)
 	_, afterTokenKey, _ := strings.Cut(validKubeconfig, "token: ")
 	token, _, _ := strings.Cut(afterTokenKey, "\n")

@@ -32,8 +32,8 @@ func startApplication(t *testing.T, annotations string) string {
 	return flood.Application{Name: "app", Backend: pod, IngressAnnotations: annotations}.Manifests()
 }
 
-// editAndReload edits a generated file of nginx without the daemon's knowledge. It reloads nginx, and waits until the single worker is
-// replaced.
+// editAndReload edits one of nginx's generated files without the daemon's knowledge, by replacing all matches of a regular expression. It
+// then reloads nginx, and waits until the single worker is replaced.
 func (e edge) editAndReload(t *testing.T, file, pattern, replacement string) {
 	t.Helper()
 	before := product.Read(t, file)
@@ -79,7 +79,8 @@ func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
 	for _, via := range clients {
 		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: via}).Expect(http.StatusOK))
 	}
-	// The count is updated once per second. Connect the busy clients last, so that a count which includes them is recent enough.
+	// The proxy updates its count once per second. Connect the busy clients last: a count that includes them must then have been taken after
+	// all idle clients had connected.
 	for range busyClients {
 		e.sendRaw(t, "GET / HTTP/1.1\r\n")
 	}
@@ -99,6 +100,7 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	e.editAndReload(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
 	for _, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
 		e.client.Protocol = protocol
+		// Open more connections than nginx has files. Each new transport has its own connection, which stays open after the request.
 		for range openFiles {
 			staysOpen := e.client.Transport()
 			t.Cleanup(staysOpen.CloseIdleConnections)
@@ -107,8 +109,9 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	}
 }
 
-// nginx counts a client that has only just connected as idle. Older idle clients must give way first, even if they use HTTP/2, whose
-// connections nginx keeps open for a while after it has ended them (lingering close).
+// nginx counts a client that has only just connected as idle, so it could close that connection to make room. The proxy must close older
+// idle connections first. That is harder with HTTP/2, because nginx keeps such a connection open for a while after it has ended it
+// (lingering close).
 func TestIdleHTTP2ClientsGiveWayBeforeANewClient(t *testing.T) {
 	t.Parallel()
 	const openFiles = 80 // leaves room for fewer idle clients than the proxy may close at once
@@ -119,7 +122,8 @@ func TestIdleHTTP2ClientsGiveWayBeforeANewClient(t *testing.T) {
 	client.Protocol = httpclient.HTTP2
 	client.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		// The proxy makes room whenever it accepts a connection. Let that happen before this client begins its TLS handshake.
+		// The proxy closes idle connections whenever it accepts a new one. Trigger that with a second client now, while the connection from above
+		// has not yet begun its TLS handshake.
 		if err := e.client.Get(ctx, "https://app.test/").Expect(http.StatusOK); err != nil {
 			t.Errorf("another client: %v", err)
 		}
@@ -148,6 +152,7 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	luaDir := regexp.MustCompile(`lua_package_path "?([^?]+)`).FindStringSubmatch(e.NginxConf())[1]
 	e.editAndReload(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
 
+	// Begin a login request, but hold back its final empty line. Then fill the worker with other unfinished requests.
 	login := e.sendRaw(t, "GET / HTTP/1.1\r\nHost: app.test\r\nAuthorization: Basic "+encode("ann:secret")+"\r\n")
 	var slowClients []net.Conn
 	product.Until(t, "the worker is too full to run its periodic timer", func() bool {
@@ -157,7 +162,8 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 		// When nginx drops a timer, it logs the Lua file that defines the timer's callback.
 		return strings.Contains(product.ErrorLogs(e.Dir), "phases/start.lua")
 	})
-	// Finish the login request now that the worker is full, and wait until nginx logs that it has dropped the timer.
+	// Finish the login request now that the worker is full. Wait until nginx has dropped the timer of the password check, whose callback is in
+	// shared/timers.lua.
 	_, err := io.WriteString(login, "\r\n")
 	product.Must(t, err)
 	product.AwaitText(t, "shared/timers.lua", func() string { return product.ErrorLogs(e.Dir) })

@@ -36,6 +36,7 @@ type edge struct {
 	hasHTTP3 bool
 }
 
+// newEdge configures a gateway with the given number of nginx workers, but does not start it.
 func newEdge(t *testing.T, workers int) edge {
 	t.Helper()
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
@@ -132,6 +133,7 @@ func (e edge) httpRoute(t *testing.T, name, ruleFields string) string {
 	selfSigned := product.Issue(t, nil, name, name+".test")
 	// TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can also add the namespace.
 	secret := product.TLSSecret("tls, namespace: "+name, selfSigned)
+	// In the template, 1 is the apiVersion field, 2 is the name, 3 is the port, and 4 is ruleFields.
 	return secret + fmt.Sprintf(`---
 {%[1]s, kind: GatewayClass, metadata: {name: %[2]s}, spec: {controllerName: headgate.io/ingress}}
 ---

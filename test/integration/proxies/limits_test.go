@@ -77,6 +77,7 @@ func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 			e.awaitUpstreamStat(t, name, "inFlight", 1)
 			abortQueued := e.startRequest(t, site+"/", via)
 			e.awaitUpstreamStat(t, name, "queued", 1)
+			// Abort both requests. The queued one must disappear, but the pod is still working on the active one.
 			abortActive()
 			abortQueued()
 			e.awaitUpstreamStat(t, name, "queued", 0)
@@ -140,11 +141,13 @@ func TestNoKeepaliveIfLimitIsBelowWorkerCount(t *testing.T) {
 		}
 	})
 	e := newEdge(t, 2)
-	// Add the limit while nginx is running. At first, nginx.conf then lacks the upstream block without keepalive.
+	// Add the limit while nginx is running. nginx.conf then does not have the upstream block without keepalive yet, so headgate must add that
+	// block with a reload.
 	e.serve(t, flood.Application{Name: "app", Backend: pod}.Manifests())
 	e.Write("site.yaml", flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
 	master := e.Settle(t).Proxy.MasterPID
 	product.Until(t, "the old workers have ended", func() bool { return len(product.Children(t, master)) == 2 })
+	// One client connection makes the same worker handle both requests.
 	singleConnection := e.client.Transport()
 	defer singleConnection.CloseIdleConnections()
 	for range 2 {
@@ -159,6 +162,7 @@ func TestTheBodyLimitHoldsForALimitedService(t *testing.T) {
 	e := newEdge(t, 1)
 	pod, _ := startSlowPod(t)
 	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
+	// The client only announces its body. A body of exactly 1 MiB must get 100 Continue, and one more byte must get 413.
 	for length, want := range map[string]string{"1048576": "HTTP/1.1 100", "1048577": "HTTP/1.1 413"} {
 		conn := e.sendRaw(t, "POST / HTTP/1.1\r\nHost: app.test\r\nExpect: 100-continue\r\nContent-Length: "+length+"\r\n\r\n")
 		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, want) {

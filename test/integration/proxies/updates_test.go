@@ -48,6 +48,7 @@ func startUpdatableGateway(t *testing.T, autoUpgrade bool) updatableGateway {
 			u.originals[luaLibrary] = string(text)
 		}
 	}
+	// Install the private copies, and configure nginx to use them.
 	for name := range u.originals {
 		u.install(t, name, "")
 	}
@@ -70,8 +71,8 @@ func (u updatableGateway) install(t *testing.T, name, prefix string) {
 	product.Must(t, os.Rename(path+".new", path))
 }
 
-// luaWithoutFeature returns Lua code that makes a worker report a feature as unavailable. That happens in practice if headgate does
-// not recognize the C structures of a new nginx.
+// luaWithoutFeature returns Lua code that makes a worker report a feature as unavailable. That happens in practice if headgate does not
+// recognize the C structures of a new nginx. The code wraps layout.check, which returns the unavailable features with their reasons.
 func luaWithoutFeature(feature string) string {
 	return fmt.Sprintf(`package.preload["headgate.ffi.layout"] = function(name)
     local layout = dofile(package.searchpath(name, package.path))
@@ -82,13 +83,14 @@ end
 `, feature)
 }
 
-// brokenTLS is Lua code with which a worker starts, but fails in every TLS handshake.
+// brokenTLS is Lua code with which a worker starts, but fails in every TLS handshake. It replaces each function of ngx.ssl with error.
 const brokenTLS = `package.preload["ngx.ssl"] = function()
     return setmetatable({}, { __index = function() return error end })
 end
 `
 
-// awaitCondition waits until the status has a health condition with this code and text. It then checks the matching metric.
+// awaitCondition waits until the status has a health condition with this code and text. It then checks that the metric for a pending update
+// has the label reason=metricReason.
 func (u updatableGateway) awaitCondition(t *testing.T, code health.Code, metricReason, text string) {
 	t.Helper()
 	u.Await(t, string(code)+" with "+text, func(s admin.Status) bool {
@@ -151,6 +153,7 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	master := u.Status(t).Proxy.MasterPID
 	u.install(t, luaLibrary, `error("needs another module")`)
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "needs another module")
+	// `status` must warn about the next reboot. `check` starts a trial worker with the new files, and must report its failure.
 	u.expectCommand(t, "status", exitSuccess, "reboot")
 	u.expectCommand(t, "check", exitFailure, "a trial worker")
 

@@ -15,8 +15,9 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// Hosts send heartbeats over three channels: a TCP session, UDP, and raw Ethernet frames on the link (Channels[2]).
-// A host's Status lists the other hosts, so with two hosts, a.status(t).Status[0] is a's view of b.
+// Hosts send heartbeats over three channels, which are also called detectors: a TCP session, UDP, and raw Ethernet frames on the link. A
+// host's Status lists the other hosts, so with two hosts, a.status(t).Status[0] is a's view of b. In that view, Channels[2] is the link.
+//
 // A host reports these events about another host:
 //   - "up": it is alive.
 //   - "crashed": its process is gone.
@@ -101,6 +102,7 @@ func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
 	faultySwitch.Set(ends[0], ends[1], fault)
 	faultySwitch.Set(ends[1], ends[0], fault)
 	begun := time.Now()
+	// StalePackets counts the packets that were dropped as duplicated or reordered.
 	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
 		return a.status(t).Status[0].Channels[2].StalePackets > 3 && time.Since(begun) > 3*time.Second
 	})
@@ -123,7 +125,7 @@ func TestOneWayCutIsSilenceOnlyForTheReceiver(t *testing.T) {
 	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
 		t.Errorf("a, which hears b, reported %+v", unexpected)
 	}
-	faultySwitch.Set(ends[0], ends[1], netns.Fault{})
+	faultySwitch.Set(ends[0], ends[1], netns.Fault{}) // repairs the cut
 	if event := b.awaitEvent(t, "up", "a"); event.Restarted {
 		t.Errorf("got the event %+v", event)
 	}
@@ -170,7 +172,7 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
 		t.Errorf("b was declared dead: %+v", unexpected)
 	}
-	// Now the reverse: restart b with a link detector, and remove a's IP address. Ethernet frames alone must keep b alive.
+	// Now the reverse: restart b with a link detector, and remove a's IP address. Ethernet frames alone must keep b "up" in a's view.
 	b.signal(t, syscall.SIGKILL)
 	a.awaitEvent(t, "crashed", "b")
 	b.Interfaces = []string{"eth0"}
@@ -188,10 +190,12 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 		t.Errorf("b was declared dead: %+v", member)
 	}
 	a.AddAddress(t, "eth0", addresses[0])
+	// The TCP and UDP detectors each report their recovery.
 	a.awaitEvent(t, "regained", "b")
 	a.awaitEvent(t, "regained", "b")
 }
 
+// The test takes a's interface down, renames it, and deletes it. Each time, link heartbeats must resume once eth0 is back.
 func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
 	network, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
@@ -219,6 +223,7 @@ func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
 		a.Up(t, to)
 	}
 	rename("eth0", "other0")
+	// Wait for a period of 300 ms, which is three heartbeat intervals, without any link heartbeat.
 	netns.Eventually(t, waitTimeout, "nothing is heard on a name that is gone", func() bool {
 		before := linkHeartbeats()
 		begun := time.Now()
@@ -274,7 +279,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		}
 	}
 	forged := slices.Clone(recorded)
-	// Changing the sequence number invalidates the authentication code.
+	// Change the last byte of the heartbeat's sequence number, which invalidates the authentication code.
 	const ethernetHeaderBytes, sequenceOffset, sequenceBytes = 14, 18, 8
 	forged[ethernetHeaderBytes+sequenceOffset+sequenceBytes-1]++
 	for range 20 {
@@ -283,7 +288,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
-		// Unproven counts authentic packets from a process that has not proved to be alive.
+		// Unproven counts authentic packets from a process that has not proved to be alive. Strangers lists the senders of rejected packets.
 		replaysCounted := now.Status[0].Channels[2].Unproven >= before.Status[0].Channels[2].Unproven+20
 		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
 			return s.Channel == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
@@ -296,8 +301,8 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	a.awaitEvent(t, "up", "b")
 	afterRestart := a.status(t).Status[0]
 	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
-		for i, d := range a.status(t).Status[0].Channels {
-			if d.Heartbeats < afterRestart.Channels[i].Heartbeats+3 {
+		for i, channel := range a.status(t).Status[0].Channels {
+			if channel.Heartbeats < afterRestart.Channels[i].Heartbeats+3 {
 				return false
 			}
 		}

@@ -61,9 +61,10 @@ type childMessage struct {
 	Reason    string                // a short explanation of the event
 	State     string                // the data that the other host has published
 	At        time.Time
-	Status    []heartbeat.MemberStatus // one entry for each other host
-	Strangers []heartbeat.RejectedSender
-	Stalls    uint64 // how often this process itself was not scheduled in time
+	// The remaining fields are set only in a response to a status request.
+	Status    []heartbeat.MemberStatus   // one entry for each other host
+	Strangers []heartbeat.RejectedSender // senders whose heartbeats were rejected
+	Stalls    uint64                     // how often this process itself was not scheduled in time
 }
 
 // runChild runs a failure detector until SIGTERM. It prints every event, and prints its status whenever a line arrives on stdin.
@@ -82,6 +83,7 @@ func runChild(configJSON string) error {
 	if err := detector.SetMembers(config.Members); err != nil {
 		return err
 	}
+	// Publish some data, which the other hosts then report in the field State of their events.
 	if err := detector.Publish([]byte("of " + config.Host)); err != nil {
 		return err
 	}
@@ -188,7 +190,7 @@ func (h *host) start(t testing.TB) {
 		t.Fatal(err)
 	}
 	go h.read(out)
-	process := h.process
+	process := h.process // a later restart replaces h.process, but this cleanup must stop this very process
 	t.Cleanup(func() {
 		_ = process.Process.Signal(syscall.SIGCONT) // The test may have paused the process.
 		_ = process.Process.Kill()
@@ -196,6 +198,7 @@ func (h *host) start(t testing.TB) {
 	})
 }
 
+// read collects the child's messages until its output ends.
 func (o *childOutput) read(out io.Reader) {
 	decoder := json.NewDecoder(out)
 	for {
@@ -217,7 +220,7 @@ func (o *childOutput) read(out io.Reader) {
 func (h *host) awaitEvent(t testing.TB, kind, aboutHost string) childMessage {
 	t.Helper()
 	timeout := time.After(waitTimeout)
-	from := h.consumed
+	from := h.consumed // the failure message lists all messages from here on
 	for {
 		h.mu.Lock()
 		for h.consumed < len(h.lines) {
@@ -280,8 +283,8 @@ func startAll(t testing.TB, hosts ...*host) {
 	for _, h := range hosts {
 		netns.Eventually(t, waitTimeout, h.Host+" hears all on every detector", func() bool {
 			for _, member := range h.status(t).Status {
-				for _, d := range member.Channels {
-					if member.VerdictName != "up" || d.Heartbeats < 3 || d.Lost {
+				for _, channel := range member.Channels {
+					if member.VerdictName != "up" || channel.Heartbeats < 3 || channel.Lost {
 						return false
 					}
 				}

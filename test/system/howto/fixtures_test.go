@@ -39,7 +39,8 @@ var fixtures = map[string]func(*host){
 	"wildcard-certificates": (*host).startCAAndDNSProvider,
 }
 
-// These addresses are assigned in testdata/host.sh and testdata/isolate.sh.
+// These addresses are assigned in testdata/host.sh and testdata/isolate.sh. Clients reach headgate at gatewayAddress. outsideAddress
+// belongs to the network namespace that stands for all other machines.
 const (
 	nameServer     = "127.0.0.1:53"
 	gatewayAddress = "192.0.2.10"
@@ -96,7 +97,7 @@ func (h *host) startServer(address string, handler http.HandlerFunc, certificate
 
 // servePublicSite stands in for a site on the internet: the edge host resolves its name and trusts its certificate.
 func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
-	authority := product.Issue(h.t, nil, "Test CA") // nil makes the certificate self-signed
+	authority := product.Issue(h.t, nil, "Test CA") // with a nil issuer, the certificate is self-signed
 	h.writeFile("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
 	h.writeFile("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
 	h.startServer(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
@@ -114,6 +115,7 @@ func (h *host) startCAAndDNSProvider() {
 	names := pebble.ServeNames(h.t, nameServer, gatewayAddress)
 	h.serveCA()
 	product.Must(h.t, os.Symlink(acmesh.Program(h.t), h.scratch+"/bin/acme.sh"))
+	// The fake API publishes each TXT record in the DNS server, where the CA then finds it.
 	api := &acmesh.PowerDNS{Token: "your-api-key", Publish: func(name string, values []string) {
 		names.DeleteDNSTXTRecord(name)
 		for _, value := range values {
@@ -123,6 +125,7 @@ func (h *host) startCAAndDNSProvider() {
 	h.startServer(outsideAddress+":8081", api.ServeHTTP)
 }
 
+// serveCA serves Pebble under the hostname of Let's Encrypt. Pebble resolves names through nameServer.
 func (h *host) serveCA() {
 	pebble.DisableDelays()
 	const defaultCertLifetime = 0
@@ -144,7 +147,7 @@ func (h *host) startAuthServers() {
 	encode := base64.RawURLEncoding.EncodeToString
 	public, private, err := ed25519.GenerateKey(nil)
 	product.Must(h.t, err)
-	pebble.ServeNames(h.t, nameServer, outsideAddress)
+	pebble.ServeNames(h.t, nameServer, outsideAddress) // a DNS server that resolves every name to outsideAddress
 	h.servePublicSite("id.example.com", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == "/keys" {

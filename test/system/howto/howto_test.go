@@ -21,7 +21,8 @@ import (
 
 const (
 	pagesDir = "../../../docs/howto/"
-	// scratchVariable is set by testdata/isolate.sh. It names a folder that disappears with the namespaces of one page.
+	// scratchVariable is an environment variable that testdata/isolate.sh sets. It names a temporary folder, which disappears together with
+	// the Linux namespaces in which a guide runs.
 	scratchVariable = "HOWTO_SCRATCH"
 )
 
@@ -55,7 +56,7 @@ func TestPages(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
-	// The slowest pages start first.
+	// Each group becomes one subtest. The slowest groups come first, and then each remaining guide as a group of its own.
 	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"}, []string{"common-tasks"})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")
@@ -72,6 +73,7 @@ func TestPages(t *testing.T) {
 		running.Go(func() {
 			defer func() { <-slots }()
 			t.Run(name, func(t *testing.T) {
+				// This function runs twice. The outer process only starts itself again in isolation, and the inner process follows the pages.
 				if os.Getenv(scratchVariable) == "" {
 					rerunIsolated(t, name)
 				} else if name == quickStart {

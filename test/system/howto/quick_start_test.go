@@ -10,6 +10,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// quickStart is the name of the guide that followQuickStart tests.
 const quickStart = "quick-start"
 
 // quickStartCommands returns the lines of the only code block in docs/start/quick-start.md, without comments.
@@ -39,8 +40,8 @@ func TestQuickStartHasAtMostTenCommands(t *testing.T) {
 // followQuickStart runs the quick start's commands on two unconfigured edge hosts and an empty cluster.
 // Both hosts must then serve the application with a certificate from the test CA, Pebble.
 //
-// As with k3s, the administrator's kubeconfig has a loopback address, which the second host cannot reach.
-// The EndpointSlice "kubernetes" lists an address of the API server that both hosts can use.
+// As with k3s, the administrator's kubeconfig has a loopback address, which the second host cannot reach. The test therefore also makes the
+// API server reachable at 192.0.2.11:6443, and lists that address in the EndpointSlice "kubernetes", where headgate can find it.
 func followQuickStart(t *testing.T) {
 	// h runs shell commands as the administrator would. edge1 is 192.0.2.11, edge2 is 192.0.2.12, and gatewayAddress is their virtual IP.
 	h := newHost(t)
@@ -64,7 +65,7 @@ ports: [{name: https, port: 6443}]
 endpoints: [{addresses: [192.0.2.11]}]
 `)
 	h.mustRun(`source "$TESTDATA/quick-start.sh"`) // sets up the guide's prerequisites: the second host, an application and a package
-	h.startCA()
+	h.startCA()                                    // runs Pebble under the hostname of Let's Encrypt
 	for _, command := range quickStartCommands(t) {
 		h.mustRun(command)
 	}
@@ -73,12 +74,14 @@ endpoints: [{addresses: [192.0.2.11]}]
 	for _, address := range []string{gatewayAddress, "192.0.2.11", "192.0.2.12"} {
 		product.AwaitText(t, "issuer: CN=Pebble", func() string {
 			output, _ := h.run("curl -sv --max-time 5 --resolve shop.example.com:443:" + address + " https://shop.example.com/")
+			// web-0 is the application's pod.
 			if !strings.Contains(output, "Hostname: web-0") {
 				return "no response from the application at " + address
 			}
 			return output
 		})
 	}
+	// The VIP process of each host must report that it is healthy.
 	for _, host := range []string{"edge1", "edge2"} {
 		product.AwaitText(t, ": ok, up for ", func() string {
 			output, _ := h.run("ssh " + host + " headgate vip status")

@@ -19,10 +19,10 @@ import (
 // host is the isolated edge host on which the test executes the guides in docs/howto, as a reader would.
 type host struct {
 	t        *testing.T
-	scratch  string // a temporary folder, which scripts know as $SCRATCH
-	home     string // the reader's working directory
-	testdata string
-	env      []string
+	scratch  string   // a temporary folder, which scripts know as $SCRATCH
+	home     string   // the reader's working directory
+	testdata string   // the absolute path of the folder testdata, which scripts know as $TESTDATA
+	env      []string // the environment of the guide's commands
 	// outside is the network namespace for all other machines, such as the router, nodes, identity providers and old gateways.
 	outside *netns.Namespace
 	cluster *apiserver.Cluster
@@ -36,6 +36,7 @@ type host struct {
 func followPages(t *testing.T, names []string) {
 	h := newHost(t)
 	h.setUpPrerequisites(readPage(t, names[0]+".md").Prerequisites)
+	// Save the configuration and the shell variables, to restore them before each further guide. reset.sh restores the configuration.
 	h.mustRun(`cp -a /etc/headgate "$SCRATCH/initial-config"; cp "$SCRATCH/variables" "$SCRATCH/initial-variables"`)
 	for i, name := range names {
 		if i > 0 {
@@ -76,6 +77,8 @@ func (h *host) followPage(name string) {
 	}
 }
 
+// newHost sets up an edge host without a cluster or a running headgate. The test process must already be isolated in its own Linux
+// namespaces, with a temporary folder in the environment variable scratchVariable.
 func newHost(t *testing.T) *host {
 	testdata, err := filepath.Abs("testdata")
 	product.Must(t, err)
@@ -91,7 +94,8 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-// setUpPrerequisites does what the pages that are linked under "Prerequisites" describe. A guide that omits a needed link therefore fails.
+// setUpPrerequisites follows the links under a guide's heading "Prerequisites", and sets up what each linked page describes. Nothing else
+// is set up, so the test fails for a guide that omits a needed link.
 func (h *host) setUpPrerequisites(links []string) {
 	for _, link := range links {
 		file, section, _ := strings.Cut(link, "#")
@@ -216,7 +220,7 @@ func (h *host) run(commands string) (string, error) {
 	cmd := exec.CommandContext(ctx, "bash", "-c", keepVariables+commands)
 	cmd.Dir = h.home
 	cmd.Env = h.env
-	cmd.WaitDelay = product.WaitTimeout / 10
+	cmd.WaitDelay = product.WaitTimeout / 10 // limits the wait for background processes that keep the output open
 	output, err := cmd.CombinedOutput()
 	return string(output), err
 }

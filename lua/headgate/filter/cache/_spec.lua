@@ -13,8 +13,8 @@ describe("freshness", function()
     local POLICY = { ttl = 300, stale = 60, staleIfError = 600 } -- the route's defaults in seconds
     local NO_DEFAULTS = {}
 
-    --- Return the seconds { of freshness left, of stale-while-revalidate, of stale-if-error }, or nil if the response is not stored.
-    -- The fields of `response` are named after HTTP headers; `validator` is an ETag or Last-Modified.
+    --- Return three durations in seconds: the remaining freshness, stale-while-revalidate and stale-if-error. Return nil if the response is
+    -- not stored. The fields of `response` are named after HTTP headers, and `validator` stands for an ETag or a Last-Modified.
     local function lifetimes(response, policy)
         response.status = response.status or 200
         response.age = response.age or 0
@@ -39,6 +39,7 @@ describe("freshness", function()
     it("prefers the backend's lifetime, minus the response's age", function()
         assert.same({ 10, 60, 600 }, lifetimes({ status = 302, cache_control = "Max-Age=10" }))
         assert.same({ 15, 60, 600 }, lifetimes({ cache_control = 'max-age=10, s-maxage="20"', age = 5 }))
+        -- Text within a quoted value is not a directive.
         assert.same({ 10, 0, 0 }, lifetimes({ cache_control = 'x="max-age=99", max-age=10' }, NO_DEFAULTS))
         assert.same({ 10, 1, 2 },
             lifetimes({ cache_control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
@@ -59,8 +60,9 @@ describe("freshness", function()
 
     it("stores nothing that is meant for one client", function()
         for _, response in ipairs({
+            -- "private" and "no-store" count even in a malformed header.
             { cache_control = "max-age=9, Private" }, { cache_control = 'x=", no-store, y="' },
-            { set_cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" },
+            { set_cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" }, -- the proxy overwrites X-Forwarded-For
             { vary = ("x"):rep(129) }, -- one byte more than nginx can store
             { content_encoding = "gzip", accept_encoding = "br, gzip" }, -- compressed without Vary
         }) do
@@ -72,7 +74,8 @@ end)
 
 -- A query may carry a secret, in which case the response must not be shared. query.kind recognizes secrets by the parameter's name.
 describe("query", function()
-    -- Classify a URL. The extra parameter after its end makes the tests fail if query.kind reads past the given length.
+    -- Classify a URL. query.kind takes a pointer and a length. The buffer has a signature after the URL's end, so that the tests fail if
+    -- query.kind reads past that length.
     local function kind(url)
         local text = buffer.new():put(url, "&sig=beyond-the-end")
         return query.kind(text:ref(), #url)
@@ -82,7 +85,7 @@ describe("query", function()
         for _, parameters in ipairs({
             "X-Amz-Date=1&X-Amz-Expires=3&X-Amz-Signature=ab", "AWSAccessKeyId=a&Signature=b",
             "X-Goog-Signature=a", "sv=1&se=2&sig=a", "temp_url_sig=a", "md5=a&expires=1",
-            "token=a&hmac=b", "a&&%73ig", "hdnts=exp=1~hmac=a",
+            "token=a&hmac=b", "a&&%73ig", "hdnts=exp=1~hmac=a", -- "%73ig" is an encoded "sig"
         }) do
             assert.equal(query.SIGNATURE, kind("/file?" .. parameters), parameters)
         end
@@ -113,7 +116,7 @@ end)
 
 -- After a write such as a POST, the cache also invalidates the URL in the response's Location header, if it is on the same host.
 describe("location", function()
-    -- Resolve the Location header of a response to a request for shop.test/a/b/c?d.
+    -- Resolve a Location header against the request shop.test/a/b/c?d. The result is a path and query, or nil for another host.
     local function resolve(reference, authority)
         return location.resolve(reference, authority or "shop.test", "/a/b/c?d")
     end
@@ -142,7 +145,8 @@ end)
 
 describe("store", function()
     local MIB, GIB = 2 ^ 20, 2 ^ 30
-    -- The cache normally leaves a part of the disk free, the reserve. free_above_reserve is negative once the reserve is in use.
+    -- The cache normally leaves a part of the disk free, which is called the reserve. free_above_reserve is the free space beyond that
+    -- reserve, and is negative once the reserve is in use.
     local DISK_WITH_ROOM = { free_above_reserve = 4 * MIB, free = GIB }
     local DISK_IN_RESERVE = { free_above_reserve = -1, free = GIB }
     local FULL_DISK = { free_above_reserve = -1, free = 0 }

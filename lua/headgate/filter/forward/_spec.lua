@@ -1,8 +1,9 @@
+-- The filter "forward" sends claims of the authenticated user, such as `sub`, to the backend in request headers.
 local fixture = require "spec.support.fixture"
 local forward = require "headgate.filter.forward.handler"
 local run_filter = require "spec.support.filter"
 
--- Build a policy that sends the claim `sub` to the backend as X-User. `except` lists the paths that are exempt from the policy.
+-- Build the configuration of the EdgePolicy a/p, which sends the claim `sub` as X-User. `except` lists the paths that are exempt from it.
 local function new_policy(except)
     return { policy = "a/p", except = except, headers = { { "X-User", "sub" } } }
 end
@@ -12,6 +13,7 @@ describe("forward", function()
     local function header_for(value)
         local sent
         _G.ngx = { req = { set_header = function(_, text) sent = text end } }
+        -- As the proxy does, create the filter's hooks, let build() prepare the configuration, and call access() for a request.
         local hooks = forward.new({})
         local conf = { list = { new_policy() } }
         hooks.build(conf, {})
@@ -23,7 +25,8 @@ describe("forward", function()
     end
 
     it("removes the client's header if the client is not authenticated, also on exempt paths", function()
-        -- run_filter requests the path /a/b, and `sent` holds the request's headers.
+        -- run_filter sends an unauthenticated request for /a/b, which is exempt from the second policy. In its argument, `sent` holds the
+        -- client's headers. In its result, `sent` holds the headers that the backend gets.
         for _, policy in ipairs({ new_policy(), new_policy({ { path = "/a" } }) }) do
             local result = run_filter({ forward = { list = { policy } } },
                 { sent = { ["x-user"] = "root", other = "1" } })

@@ -18,8 +18,8 @@ local run_filter = require "spec.support.filter"
 
 describe("a cached response of an authentication server", function()
     it("lives as long as both the configuration and the server allow", function()
-        -- Return the seconds to cache a response with this status and Cache-Control. The configuration allows 60 s for 200, and 5 s
-        -- for others.
+        -- Return for how many seconds a response with this status and Cache-Control is cached. The configuration is a list of { status,
+        -- milliseconds }. It allows 60 s for the status 200, and 5 s for all others.
         local function lifetime(status, cache_control)
             local response = { status = status, headers = { ["cache-control"] = { cache_control } } }
             local any_status = 0
@@ -89,7 +89,8 @@ describe("a cached response of an authentication server", function()
             key(variables, x1), key(variables, y1),
             -- The values of a repeated header count, and so does their order.
             key(variables, x1, x2), key(variables, x2, x1), key(variables, x2, x2), key(variables, x1, x1),
-            -- A key has ":LENGTH" after each name and value. The second request puts that encoding of the header y into the value of x.
+            -- A cache key has ":LENGTH" after each name and value. The second request tries to imitate the first: it has no header y, but
+            -- puts the encoded form of that header into the value of x.
             key(variables, x1, y1), key(variables, { "x", "1:1y:11" }),
         }
         local index_by_key = {}
@@ -134,6 +135,7 @@ describe("auth-url", function()
     end
 
     it("admits only with 2xx, and then replaces the copied headers", function()
+        -- The backend gets the server's X-User instead of the forged one, and does not get the client's Authorization header.
         assert.same({ ["x-user"] = "ann" }, send_request(204, "right").sent)
         assert.same({ backend = "main", calls = 1 }, outcome(200))
         assert.same({ status = 403, calls = 1 }, outcome(403))

@@ -2,9 +2,10 @@ local run_filter = require "spec.support.filter"
 local senders = require "headgate.filter.mirror.senders"
 
 describe("mirror", function()
-    -- Send a request for /a/b to a route whose mirror has that many endpoints. In the result, `calls` lists the mirrored requests,
-    -- and `backend` is "main" if the original request was forwarded. In the options, `sent` holds the client's headers, and `answer` is
-    -- the mirror's response.
+    -- Send a request for /a/b to a route with a mirror. `endpoints` is the number of endpoints of the mirror's upstream, "copy".
+    --
+    -- In the options, `sent` holds the client's headers, and `answer` is the mirror's response. In the result, `calls` lists the mirrored
+    -- requests, and `backend` is "main" if the original request was forwarded.
     local function send_request(endpoints)
         local mirror = {
             upstream = "copy", namespace = "n", host = "copy.test", target = "/m${request_uri}",
@@ -16,7 +17,7 @@ describe("mirror", function()
     end
 
     it("sends a copy", function()
-        -- The copy keeps the cookie, but the forged X-Real-IP is replaced by the real client IP.
+        -- The copy keeps the cookie, but the forged X-Real-IP is replaced by the real client IP, 192.0.2.1.
         assert.matches("^GET /m/a/b HTTP/1.1\r\nHost: copy.test\r\ncookie: a=1\r\nX%-Real%-IP: 192",
             table.concat(send_request(1).calls[1].head))
     end)
@@ -28,8 +29,11 @@ describe("mirror", function()
 end)
 
 describe("the senders of copies", function()
-    -- A sender is an nginx timer that sends mirrored requests. Coroutines stand in for the timers. `done` lists the finished jobs, and
-    -- `posted` counts the wake-ups.
+    -- A sender is an nginx timer that sends mirrored requests. Each request is a job, and pool:start(job) gives it to an idle sender or to
+    -- a new one. Idle senders wait on a semaphore.
+    --
+    -- In these tests, a coroutine stands in for each timer, and waiting on the semaphore yields. `done` lists the names of the finished
+    -- jobs, and `posted` counts the wake-ups that were posted to the semaphore.
     local pool, timers, done, posted
     before_each(function()
         timers, done, posted = {}, {}, 0
@@ -38,13 +42,14 @@ describe("the senders of copies", function()
             run = function(job) done[#done + 1] = job[1] end,
             semaphore = { new = function() return wake end },
             timer = function(_, f, self, job)
-                timers[#timers + 1] = coroutine.create(function() f(false, self, job) end)
+                timers[#timers + 1] = coroutine.create(function() f(false, self, job) end) -- false is nginx's flag "premature"
                 return true
             end,
         })
     end)
 
-    --- Run the i-th timer until it waits for a job. `woken` is true for a wake-up, and nil for an idle timeout.
+    --- Run the i-th timer until it waits for a job, or ends. If the timer is waiting already, `woken` says how that wait ends: true for a
+    -- wake-up, and nil for the idle timeout.
     -- @treturn boolean whether the timer has ended
     local function resume(i, woken)
         assert(coroutine.resume(timers[i], woken))
@@ -52,6 +57,7 @@ describe("the senders of copies", function()
     end
 
     it("are reused while they wait, and end after the idle timeout", function()
+        -- Two senders run the jobs a and b, and then wait.
         pool:start({ "a" })
         pool:start({ "b" })
         resume(1)
@@ -82,6 +88,7 @@ describe("the senders of copies", function()
             pool:start({ i })
             resume(#timers, true)
         end
+        -- 1,000 jobs need five senders.
         assert.same({ 5, 1000 }, { #timers, #done })
     end)
 end)

@@ -1,8 +1,11 @@
 local run = require "spec.support.filter"
 
 describe("ratelimit", function()
-    -- Send that many requests at once, and return the last status. A rate of 2 per second with a burst multiplier of 1 allows 1 + 2
-    -- requests. `exempt` names a list of exempt client IPs: "everybody" contains all, and "missing" does not exist.
+    -- Send `requests` requests at once, and return the status of the last one. The limit is 2 requests per second, with a burst of 1 times
+    -- that rate. So the first request and a burst of two more are allowed.
+    --
+    -- `exempt` names an IP list whose clients are exempt from the limit. The list "everybody" has all IPv4 addresses, and the list
+    -- "missing" does not exist.
     local function last_status(requests, exempt)
         -- An IP list holds the boundaries of its ranges. { 0 } begins a range at 0.0.0.0 and never ends it.
         local everybody = { ipv4 = { 0 }, ipv6 = {} }

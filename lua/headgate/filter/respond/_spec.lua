@@ -7,7 +7,7 @@ describe("respond", function()
 
     it("sends its response, unless a check such as maintenance rejects the request first", function()
         assert.same(418, run_filters({ respond = fixed_response }).status)
-        local maintenance_mode = { list = { { policy = "n/p" } } }
+        local maintenance_mode = { list = { { policy = "n/p" } } } -- one policy puts the route into maintenance
         assert.same(503, run_filters({ respond = fixed_response, maintenance = maintenance_mode }).status)
     end)
 end)

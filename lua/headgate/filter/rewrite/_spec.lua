@@ -1,8 +1,10 @@
 local run_filter = require "spec.support.filter"
 
--- run_filter(configuration, options) sends one request through the filter on a fake nginx, whose variables are in options.var.
--- The default request is for /a/b. The nginx variable hg_pool holds the proxy destination: the upstream's name, "pool", followed by
--- the rewritten path and query.
+-- run_filter(configuration, options) sends one request through the filter on a fake nginx, whose variables are in options.var. The default
+-- request is for /a/b.
+--
+-- The filter writes its result into the nginx variable hg_pool, which says where nginx proxies the request to. That variable starts with
+-- the name of the nginx upstream, here "pool". The filter appends the rewritten path and query.
 describe("rewrite", function()
     it("replaces the prefix, and keeps the query", function()
         local result = run_filter({ rewrite = { path = { prefix = "/a", to = "/c" } } },
@@ -11,7 +13,7 @@ describe("rewrite", function()
     end)
 
     it("keeps the client's encoding of the rest, but removes dot segments", function()
-        -- Long paths take a different code path, so test a short and a long stem.
+        -- `stem` is the middle of the path. The filter handles long paths with other code, so test a short and a long stem.
         for _, stem in ipairs({ "/b", ("/b"):rep(70) }) do
             -- Each case has the end of the path as the client sends it, as nginx normalizes it in $uri, and as the backend must get it.
             for _, case in ipairs({
