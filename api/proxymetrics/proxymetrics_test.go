@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// expandSamples expands a compact response of the proxy, and returns the sample lines without the common prefix of their names.
-// The response has these kinds of lines, in which "|" stands for a tab:
+// expandSamples converts the proxy's compact metrics response to the Prometheus format. It returns the sample lines, without the common
+// prefix of their names. The response has these kinds of lines, in which "|" stands for a tab:
 //
 //	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
@@ -38,6 +38,7 @@ func expandSamples(t *testing.T, response string) string {
 func TestExpand(t *testing.T) {
 	for name, c := range map[string]struct{ response, want string }{
 		"a route": {
+			// Four requests took 12027 ms in total: two up to 5 ms, one up to 25 ms, and one over 10 s. Prometheus buckets are cumulative.
 			"#route|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
 			// "…" stands for the labels host, ingress and kind, which are the same in every line.
 			strings.ReplaceAll(`requests_total{…,method="GET",port="80",service="cart",status="200"} 3
@@ -70,6 +71,7 @@ sent_bytes_total{…,port="80",service="cart"} 1500000000000000
 			`requests_total{host="",ingress="",kind="",method="GET",port="",service="",status="404"} 3` + "\n",
 		},
 		"upstreams": {
+			// The upstream "a" has an empty field for the requests in flight, so it gets no sample upstream_requests.
 			"#upstream|5|3|1|1|0|b\n#upstream|2|0|0|0||a\n",
 			`upstream_peers{state="all",upstream="a"} 2
 upstream_peers{state="down",upstream="a"} 0

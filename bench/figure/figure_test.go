@@ -35,6 +35,7 @@ func TestPercentile(t *testing.T) {
 	for i := range values {
 		values[i] = 100 - i
 	}
+	// Percentile uses the nearest rank: for 0.991, the rank 99.1 is rounded up to 100.
 	for q, want := range map[float64]int{0: 1, 0.5: 50, 0.99: 99, 0.991: 100, 1: 100} {
 		if got := figure.Percentile(values, q); got != want {
 			t.Errorf("quantile %v of the values 1 to 100 is %d, want %d", q, got, want)

@@ -29,7 +29,8 @@ func TestShortenedStatusLineShowsWhyAnUpdateHasFailed(t *testing.T) {
 	trialError := fmt.Errorf("a trial worker of /usr/local/openresty/nginx/sbin/nginx cannot serve: %w", loggedError)
 	files := []string{folder + "base.lua", folder + "ctx.lua", folder + "regex.lua", folder + "var.lua"}
 
-	// An automatic upgrade stops at the trial's error. A forced upgrade ignores that error and then times out, so rejection gets both.
+	// An automatic upgrade stops at the trial's error. A forced upgrade ignores that error and then times out, so its RejectedError has both
+	// the timeout and the trial's error.
 	for name, err := range map[string]error{
 		"automatic upgrade": newRejectedError(trialError, ""),
 		"forced upgrade":    newRejectedError(context.DeadlineExceeded, trialError.Error()),

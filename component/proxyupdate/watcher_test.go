@@ -21,7 +21,7 @@ import (
 )
 
 // These tests check when the watcher switches to an updated nginx. It must wait for the package manager, retry after a failure, and take
-// turns with the other gateway hosts of its group.
+// turns with the other edge hosts of its group. The tests run in synctest, so hours of waiting take no real time.
 
 // fakeGroup delivers requests to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.
 type fakeGroup struct {
@@ -85,7 +85,7 @@ func (h *fakeHost) runFor(t *testing.T, duration time.Duration) {
 }
 
 // expect checks the number of attempted switches, and the code and message of the health condition. An empty code means no condition.
-func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, words string) {
+func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, messagePart string) {
 	t.Helper()
 	if h.attempts != attempts {
 		t.Errorf("got %d attempts, want %d", h.attempts, attempts)
@@ -94,15 +94,15 @@ func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, words st
 	if conditions := h.status.conditions(); len(conditions) > 0 {
 		got = conditions[0]
 	}
-	if got.Code != code || !strings.Contains(got.Message, words) {
-		t.Errorf("got the condition %+v, want %q with %q", got, code, words)
+	if got.Code != code || !strings.Contains(got.Message, messagePart) {
+		t.Errorf("got the condition %+v, want %q with %q", got, code, messagePart)
 	}
 }
 
 func TestTheSwitchWaitsForThePackageManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t, &fakeGroup{})
-		h.check(t.Context()) // the files have just changed
+		h.check(t.Context()) // the first check sees a new diskStamp, and so waits in case more files change
 		h.isPackageManagerRunning = func() bool { return true }
 		h.runFor(t, time.Hour)
 		h.expect(t, 0, health.ProxyUpdatePending, "package manager")
@@ -116,10 +116,10 @@ func TestAFailedUpdateIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t, &fakeGroup{})
 		h.onSwitch = func() error { return errors.New("no such symbol") }
-		h.runFor(t, 10*time.Minute) // the pauses are 30 s, 1, 2, 4 and 8 minutes
+		h.runFor(t, 10*time.Minute) // the pauses after the attempts are 30 s, and 1, 2, 4 and 8 minutes, so five attempts fit
 		h.expect(t, 5, health.ProxyUpdateFailed, RestartWarning+". The cause: no such symbol")
 
-		h.disk.diskStamp = "repaired" // Changed files end the backoff.
+		h.disk.diskStamp = "repaired" // When the files change, the watcher retries without waiting for the end of the pause.
 		h.onSwitch = func() error { return nil }
 		h.runFor(t, 2*checkInterval)
 		h.expect(t, 6, "", "")
@@ -134,6 +134,7 @@ func TestHostsTakeTurns(t *testing.T) {
 		var switching atomic.Int32
 		handlers := map[string]http.Handler{}
 		for i := range size {
+			// Each host knows the seven other hosts. It also knows "old" and "hung", which must not keep it from switching.
 			group := &fakeGroup{others: []string{"old", "hung"}, handlers: handlers}
 			for offset := 1; offset < size; offset++ {
 				group.others = append(group.others, fmt.Sprint("edge", (i+offset)%size))
@@ -161,11 +162,11 @@ func TestHostsTakeTurns(t *testing.T) {
 	})
 }
 
-// A host waits for its turn for at most maxTurn. Hosts reach each other through their VIP processes, so without that process, a host
-// cannot even list the others.
+// A host waits for its turn for at most maxTurn, and then switches anyway. In the last case, the host's VIP process is down. Hosts reach
+// each other through their VIP processes, so that host cannot even list the others.
 func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 	for _, c := range []struct {
-		name, reason string // reason is part of the status while the host waits; "" if it must not wait
+		name, reason string // reason is a part of the host's status while it waits, or "" if the host must not wait at all
 		group        fakeGroup
 	}{
 		{"release 0.4", "", fakeGroup{others: []string{"old"}}},

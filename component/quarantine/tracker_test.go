@@ -11,18 +11,19 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// In these tests, a listing (lossguard.Owners) is the content of a cluster's latest LIST responses. It maps each endpoint address to
-// its Services and pods. A servedView has the upstreams that the proxy still serves, which can be older than the listing.
-// Cluster states are keyed by the cluster's name, and "" is the main cluster.
+// In these tests, a listing (lossguard.Owners) is the content of a cluster's latest LIST responses. It maps each endpoint address to its
+// Services and pods. A servedView has the upstreams that the proxy still serves, which can be older than the listing. A map of cluster
+// states has an entry for each cluster whose objects are in doubt. Its key is the cluster's name, and "" is the main cluster.
 
-// An endpoint is quarantined, and gets no traffic, if it is down for 30 s in a cluster that may have been rebuilt. Another pod could
-// have its address afterwards. Each story is a sequence of events, with whether the pod is quarantined at the end.
+// An endpoint is quarantined, and gets no traffic, if it is down for 30 s in a cluster that may have been rebuilt. In the rebuilt cluster,
+// another pod could have the same address. The test maps a story, which is a sequence of events, to whether the pod is quarantined at the
+// end.
 func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	pod := Endpoint{Address: netip.MustParseAddrPort("10.244.1.2:8080")}
 	listsPod := lossguard.Owners{pod.Address: {{Pod: "web-0"}}}
 	states := map[string]map[string]clusterState{
 		"outage":     {"": {}},                                                 // the API server is unreachable
-		"newCA":      {"": {unknownCA: true}},                                  // it has an unknown CA, which is the sign of a rebuild
+		"newCA":      {"": {unknownCA: true}},                                  // the API server has an unknown CA, as after a rebuild
 		"greenNewCA": {"": {}, "green": {unknownCA: true}},                     // only another cluster has an unknown CA
 		"held":       {"": {ownersByAddress: lossguard.Owners{}}},              // the new listing lacks the pod, but old objects are still served
 		"heldListed": {"": {ownersByAddress: listsPod}},                        // the same, but the listing has the pod's address
@@ -32,19 +33,19 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	// "up" and "down" are probe results, ten seconds apart. "accept" is the command `headgate accept`. The other words are the states above.
 	for story, want := range map[string]bool{
 		"newCA up down down down":                               true,
-		"newCA up down down down up up":                         true,
+		"newCA up down down down up up":                         true, // whatever responds now may be another pod
 		"outage up down down down newCA":                        true, // the old cluster goes down before the new one exists
 		"newCA up down held down down":                          true,
 		"newCA up down down down outage up":                     true,
 		"newCA up down down down held":                          true,
 		"newCA up down down down withheld":                      true,
-		"newCA up down down down accept up down down down":      true,
+		"newCA up down down down accept up down down down":      true, // accept protects the pod only until its next "up"
 		"newCA up up up up":                                     false,
-		"newCA up down up down down":                            false,
+		"newCA up down up down down":                            false, // never down for 30 s in a row
 		"outage up down down down down":                         false,
-		"outage up down down down up newCA":                     false,
+		"outage up down down down up newCA":                     false, // the pod was back before the sign of a rebuild
 		"greenNewCA up down down down":                          false,
-		"newCA up down down down heldListed":                    false,
+		"newCA up down down down heldListed":                    false, // the listing shows who has the address now
 		"newCA up down down down listed outage down down down":  false,
 		"newCA up down down down accept down down down down up": false,
 	} {
@@ -72,7 +73,8 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	}
 }
 
-// Of three served addresses, the cluster now lists one for another Service, one for the same Service, and one not at all.
+// The proxy serves three addresses for shop/web. The cluster's listing has the first address for another Service, the second for the same
+// Service, and the third not at all. Only the first counts as reassigned.
 func TestAddressOfAnotherServiceCountsAsReassigned(t *testing.T) {
 	address := netip.MustParseAddrPort
 	web := &model.Upstream{ID: "shop/web/80#tcp4", Peers: []model.Peer{
@@ -93,17 +95,19 @@ func TestAddressOfAnotherServiceCountsAsReassigned(t *testing.T) {
 // now lists both addresses. Only the pod's address counts as reassigned, because Services may share an external server.
 func TestOnlyThePodOfAHandWrittenSliceCountsAsReassigned(t *testing.T) {
 	pod, server := netip.MustParseAddrPort("10.244.1.2:80"), netip.MustParseAddrPort("192.0.2.80:80")
+	// Outside means that some of the upstream's peers may not be pods.
 	blog := &model.Upstream{ID: "blog/web/80", Outside: true, Peers: []model.Peer{{Address: pod}, {Address: server}}}
 	payroll := snapshot.Key{Namespace: "payroll", Name: "web"}
 	listing := lossguard.Owners{pod: {{Service: payroll, Pod: "web-0"}}, server: {{Service: payroll}}}
 	clusters := map[string]clusterState{"": {ownersByAddress: listing, listingWithheld: true}}
 
-	// Outside, above, means that some peers may not be pods. fromStoredState means that the upstream was saved before the daemon's start.
-	// withoutUnaffected drops the upstreams that cannot lead to pods, so it must keep blog.
+	// fromStoredState means that the upstream was saved before the daemon's start. withoutUnaffected drops the upstreams that cannot lead to
+	// pods, so it must keep blog.
 	view := servedView{upstreams: []*model.Upstream{blog}, objects: &snapshot.Snapshot{}, fromStoredState: true}.withoutUnaffected()
 	if got := view.findReassignedEndpoints(clusters); len(got) != 1 || got[0].Address != pod {
 		t.Errorf("the reassigned endpoints are %v, want only %s", got, pod)
 	}
+	// A stored upstream with Outside may also belong to an ExternalName Service, whose addresses must not be probed.
 	if got := view.probeTargets(clusters); len(got) != 0 {
 		t.Errorf("%v are probed, although they may belong to an external name", got)
 	}

@@ -55,11 +55,12 @@ func caseWithFilters() goldenCase {
 	}
 }
 
-// An administrator's include file is validated once, but later routes add new locations that also include it. nginx rejects duplicate
-// directives, so every non-repeatable directive that headgate writes into a location must be forbidden in such a file.
+// An administrator can add nginx directives in an include file. headgate validates that file once. Routes that are created later can add
+// new locations, which include the same file. nginx rejects a directive that appears twice in a location, unless the directive is
+// repeatable. So the validation must forbid every non-repeatable directive that headgate itself may write into a location.
 func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
-	seen := 0
+	locationsWithInclude := 0
 	for _, c := range append(goldenCases(), caseWithFilters()) {
 		nginxsyntax.Walk(renderWithIncludes(t, c), func(location nginxsyntax.Directive) {
 			hasDirective := func(name string) bool {
@@ -68,8 +69,9 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 			if location.Name != "location" || !hasDirective("include") {
 				return
 			}
-			seen++
-			// A proxy_set_header in the included file stops inheritance, so the location must repeat headgate's own headers.
+			locationsWithInclude++
+			// nginx inherits proxy_set_header from the server only in a location that has no such directive. The included file may add one, so the
+			// location must repeat headgate's own headers.
 			if hasDirective("proxy_pass") && !hasDirective("proxy_set_header") {
 				t.Errorf("%s: a header of the file would replace those of location %s", c.name, location.Args)
 			}
@@ -84,12 +86,13 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 			}
 		})
 	}
-	if seen < len(goldenCases()) {
-		t.Errorf("only %d locations have the include", seen)
+	if locationsWithInclude < len(goldenCases()) {
+		t.Errorf("only %d locations have the include", locationsWithInclude)
 	}
 }
 
-// Each case has a context, the content of an include file, and a part of the expected error. "" means that the file is valid.
+// Each case has an nginx context, the content of an include file, and a part of the expected error. "" means that the file is valid.
+// Include files are kept in one folder per context, so an error may advise to "move it to the folder location".
 func TestReservedDirectives(t *testing.T) {
 	for _, c := range []struct {
 		context    Context

@@ -18,8 +18,9 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// Render turns a routing model and a Layout into nginx.conf. The Layout holds the host-specific values, such as paths and the features
-// of the installed nginx. Its Keep fields carry parts of the running configuration over, so that old routes still work after a reload.
+// Render turns a routing model and a Layout into nginx.conf. The Layout holds the host-specific values, such as paths and the features of
+// the installed nginx. Its fields KeepProfiles, KeepLogPhase and so on name parts of the running nginx.conf that the new file must keep, so
+// that old routes still work after a reload.
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
@@ -61,13 +62,15 @@ type goldenCase struct {
 	changeLayout func(*Layout)
 }
 
+// goldenCases returns the models whose nginx.conf is recorded in testdata. The values are arbitrary, and only serve to make many different
+// directives appear. The golden files of the other cases are compared as differences from the first case, goldenconf.Base.
 func goldenCases() []goldenCase {
 	standard := []model.Listener{httpListener("0.0.0.0:80"), httpListener("[::]:80"), httpsListener("0.0.0.0:443"), httpsListener("[::]:443")}
 	onlyHTTP := []model.Listener{httpListener("0.0.0.0:80")}
 	onlyHTTPS := []model.Listener{httpsListener("0.0.0.0:443")}
-	trusting := testSettings()
-	trusting.UseForwardedHeaders = true
-	trusting.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.1.2.3/8"), netip.MustParsePrefix("2001:db8::/32")}
+	withTrustedProxies := testSettings()
+	withTrustedProxies.UseForwardedHeaders = true
+	withTrustedProxies.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.1.2.3/8"), netip.MustParsePrefix("2001:db8::/32")}
 	tuned := testSettings()
 	tuned.WorkerProcesses = 4
 	tuned.HSTS = model.HSTS{Enabled: true, MaxAge: time.Hour, Preload: true}
@@ -79,7 +82,7 @@ func goldenCases() []goldenCase {
 	return []goldenCase{
 		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: onlyHTTP}},
 		{name: "protocols", model: protocolModel(testSettings()), changeLayout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
-		{name: "protocols-forwarded", model: protocolModel(trusting), changeLayout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
+		{name: "protocols-forwarded", model: protocolModel(withTrustedProxies), changeLayout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "buffers", model: bufferModel()},
 		{name: "metrics-and-json-log", model: model.Model{Settings: withMetrics, Listeners: onlyHTTPS}, changeLayout: func(l *Layout) {
 			l.AccessLog, l.AccessLogFormat = "/var/log/headgate/access.log", AccessLogJSON
@@ -97,7 +100,7 @@ func goldenCases() []goldenCase {
 				l.Modules = nil
 			},
 		},
-		{name: "forwarded", model: model.Model{Settings: trusting, Listeners: onlyHTTP}},
+		{name: "forwarded", model: model.Model{Settings: withTrustedProxies, Listeners: onlyHTTP}},
 		{
 			name: "profiles",
 			model: model.Model{Settings: tuned, Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{
@@ -123,7 +126,7 @@ func goldenCases() []goldenCase {
 	}
 }
 
-// http3Listeners gives listeners for https with HTTP/3.
+// http3Listeners returns an HTTPS listener with HTTP/3 for each address.
 func http3Listeners(addresses ...string) []model.Listener {
 	var listeners []model.Listener
 	for _, a := range addresses {
@@ -134,8 +137,9 @@ func http3Listeners(addresses ...string) []model.Listener {
 	return listeners
 }
 
-// protocolModel has a route for each backend protocol, with and without TLS settings and other options.
-// An Identity holds the TLS settings for connections to a backend. Profiles refer to identities and to FastCGI parameters by ID.
+// protocolModel has a route for each backend protocol, with and without TLS settings and other options. An Identity holds the TLS settings
+// for connections to a backend. Profiles refer to identities and to FastCGI parameters by ID. In a profile, PeerHost means that the route
+// replaces the Host header for the backend.
 func protocolModel(s model.Settings) model.Model {
 	pem := []byte("-----BEGIN CERTIFICATE-----")
 	m := model.Model{
@@ -206,6 +210,7 @@ func TestGolden(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// The order of the listeners must not affect the text.
 			shuffled := c.model
 			shuffled.Listeners = slices.Clone(shuffled.Listeners)
 			seed.Rand(t).Shuffle(len(shuffled.Listeners), func(i, j int) {
@@ -215,7 +220,7 @@ func TestGolden(t *testing.T) {
 			if err != nil || !bytes.Equal(again.Text, config.Text) {
 				t.Errorf("the order of the listeners changes the text (%v)", err)
 			}
-			// The generation is a hash of the file, by which a worker reports which configuration it runs.
+			// The generation is a hash of the file, which is also written into the file. With it, a worker reports which configuration it runs.
 			if bytes.Count(config.Text, []byte(config.Generation)) != 1 {
 				t.Errorf("the generation %s does not appear exactly once in the text", config.Generation)
 			}
@@ -230,6 +235,7 @@ func TestGolden(t *testing.T) {
 
 // Strings from Kubernetes objects must never reach nginx.conf. Appending nginx syntax to each of them must leave the file unchanged.
 func TestNothingFromObjectsIsWritten(t *testing.T) {
+	// build returns a model in which every string from an object has passed through the function evil.
 	build := func(evil func(string) string) *model.Model {
 		r := routeWithProfile(model.Profile{Buffering: true})
 		r.Match.Path.Value = evil("/")
@@ -267,8 +273,8 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 	}
 }
 
-// The daemon decides about reloads by comparing fields of Config. Each case makes one change, and its booleans say which fields must
-// differ. Globals is a hash of the global settings, which include the default profile.
+// The daemon decides whether to reload by comparing fields of the Config that Render returns. Each case makes one change, and its booleans
+// say which fields must then differ. The field Globals is a hash of the global settings, which include the default profile.
 func TestWhichConfigFieldsChange(t *testing.T) {
 	base := func() (*model.Model, Layout) {
 		return &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}, testLayout()
@@ -310,7 +316,7 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
 		}},
 		"request metrics": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
-		"HSTS": {
+		"HSTS": { // HSTS applies only to HTTPS, so this case must change the listener too
 			text: true, globals: true, listeners: true,
 			change: func(m *model.Model, _ *Layout) {
 				m.Settings.HSTS.Preload = true
@@ -347,7 +353,7 @@ func TestLogPhase(t *testing.T) {
 		"the running nginx has it": {func(l *Layout) { l.KeepLogPhase = true }, true},
 		"an upstream needs it":     {func(*Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }, true},
 	} {
-		m.Upstreams = sorted.List[*model.Upstream]{}
+		m.Upstreams = sorted.List[*model.Upstream]{} // undoes the change of the case "an upstream needs it"
 		l := testLayout()
 		c.change(&l)
 		config, err := Render(m, l)
@@ -360,8 +366,9 @@ func TestLogPhase(t *testing.T) {
 	}
 }
 
-// A profile with missing or invalid TLS or FastCGI settings must be reported in Refused, without failing the whole file.
-// If that profile is only kept from the running configuration, it must be dropped silently.
+// Render must refuse a profile whose TLS settings (its identity) or FastCGI parameters are missing or invalid. It reports the profile in
+// Config.Refused, and still renders the rest of the file. If no route uses the profile, and it is only kept from the running configuration,
+// Render must drop it without a report.
 func TestRefusedProfiles(t *testing.T) {
 	good := &model.Identity{ID: "0123456789ab", Verify: true, CA: []byte("ca"), Name: "a.test"}
 	with := func(change func(*model.Identity)) *model.Identity {
@@ -375,7 +382,7 @@ func TestRefusedProfiles(t *testing.T) {
 		profile  model.Profile
 		identity *model.Identity
 		fastcgi  *model.FastCGI
-		noDir    bool
+		noDir    bool   // leaves out Layout.TLSDir, the folder for the identity's files
 		want     string // a part of the reason for the refusal; "" if the profile is valid
 	}{
 		"good":             {profile: https, identity: good},

@@ -7,8 +7,9 @@ import (
 	"headgate/gateway/plan"
 )
 
-// A route switches to a gRPC Service, which needs a reload. While that reload is postponed, a route normally keeps its old backend.
-// Here the old backend is in another namespace, whose ReferenceGrant may have been withdrawn, so the route must drop it.
+// A route switches to a gRPC Service, which needs a reload. While that reload is postponed, a route normally keeps its old backend. Here
+// the route is in the namespace "a", and its old backend "b/granted" is in the namespace "b". That namespace may have withdrawn its
+// ReferenceGrant, so the route must drop the old backend.
 func TestAWaitingRouteKeepsNoBackendOfAnotherNamespace(t *testing.T) {
 	routeTo := func(service string, profile model.Profile) *model.Model {
 		return &model.Model{Profiles: []model.Profile{profile}, Hosts: []*model.Host{{Routes: []*model.Route{{
@@ -17,8 +18,8 @@ func TestAWaitingRouteKeepsNoBackendOfAnotherNamespace(t *testing.T) {
 		}}}}}
 	}
 	grpc := model.Profile{Protocol: model.ProtocolGRPC}
-	// The arguments are the new model, the old model, and a function that says which profiles nginx lacks.
-	// A profile is a set of proxy settings, such as the backend protocol, that must be written into nginx.conf.
+	// A profile is a set of proxy settings, such as the backend protocol, that must be written into nginx.conf. Postpone gets the new model,
+	// the old model, and a function that says which profiles nginx.conf lacks. It returns the model to serve until the reload.
 	next, _ := plan.Postpone(routeTo("own", grpc), routeTo("b/granted", model.Profile{}), func(p model.Profile) bool { return p == grpc })
 	if r := next.Hosts[0].Routes[0]; len(r.Backends) > 0 {
 		t.Errorf("the route still sends requests to %v", r.Backends)

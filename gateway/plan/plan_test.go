@@ -17,13 +17,14 @@ import (
 // Diff compares the state of the running nginx (Applied) with the state that it should have (Desired). The resulting plan says whether
 // nginx must be reloaded, and which Delta must be pushed into its shared dict without a reload. StateBytes is the size of that dict.
 
-// newObject returns one entry of nginx's shared dict. There, a pointer (a name such as "host/a") leads to a hash, and the hash to a body.
+// newObject returns one entry of nginx's shared dict. The dict stores an entry in two steps: its pointer, a name such as "host/a", leads to
+// a hash, and that hash leads to the body.
 func newObject(pointer, hash, body string) *luastate.Object {
 	return &luastate.Object{Key: pointer, Hash: hash, Body: []byte(body)}
 }
 
-// baseConfig describes an nginx.conf. Generation identifies the whole file, Globals stands for its global settings, and Profiles maps
-// the name of each profile to the hash of its settings.
+// baseConfig describes an nginx.conf. Generation identifies the whole file, and Globals stands for its global settings. A profile is a set
+// of proxy settings with its own nginx location. Profiles maps the name of each profile to the hash of its settings.
 func baseConfig() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: "g1", Globals: "globals",
@@ -32,7 +33,7 @@ func baseConfig() nginxconf.Config {
 	}
 }
 
-// addProfile adds a profile, which is a set of proxy settings with its own nginx location.
+// addProfile adds a profile to the description of an nginx.conf.
 func addProfile(c *nginxconf.Config, p model.Profile) {
 	c.Profiles[p.Name()] = "hash of " + p.Name()
 	c.ProfileList = append(c.ProfileList, p)
@@ -64,8 +65,8 @@ func putObject(d *Desired, o *luastate.Object) {
 	d.State = luastate.NewState(objects...)
 }
 
-// Each case lists the reasons for which nginx must be reloaded; nil means no reload. Removing a profile or the log phase needs no reload.
-// An identity is a set of TLS settings for backends.
+// Each case changes the applied state (a) or the desired state (d), and lists the reasons for which nginx must then be reloaded. nil means
+// no reload. Removing a profile or the Lua code of the log phase needs no reload. An identity is a set of TLS settings for backends.
 func TestReloadReasons(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -142,7 +143,7 @@ func TestReloadReasons(t *testing.T) {
 }
 
 // Each case has a change, the expected update of the dict, and whether a push is needed. Upstreams must be set before the hosts that
-// reference them, and deleted after those hosts. An object with Keep leaves the dict's current value alone.
+// reference them, and deleted after those hosts. An object with the flag Keep has no body, and asks to keep the dict's current value.
 func TestDelta(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change   func(*Applied, *Desired)
@@ -229,8 +230,9 @@ func TestRecordOrder(t *testing.T) {
 	}
 }
 
-// The dict starts at 1 MiB, and doubles until the old and the new bodies fit together. After nginx has refused a push for lack of memory,
-// it doubles once more, unless it is already far larger than needed.
+// The dict starts at 1 MiB, and doubles until the old and the new bodies fit together. After nginx has refused a push for lack of memory
+// (DictWasFull), the dict doubles once more, unless it is already far larger than needed. Each case has a change, the expected size, and
+// whether nginx must be reloaded to resize the dict.
 func TestStateBytes(t *testing.T) {
 	// largeState returns a state with n hosts of 64 KiB each.
 	largeState := func(n int) luastate.State {
@@ -246,7 +248,7 @@ func TestStateBytes(t *testing.T) {
 		wantResize bool
 	}{
 		"fits": {func(*Applied, *Desired) {}, 1 << 20, false},
-		// 30 hosts take 1.9 MiB, and a quarter is added for fragmentation.
+		// 30 hosts take 1.9 MiB. With a quarter added for fragmentation, they need more than 2 MiB.
 		"grows by doubling": {func(_ *Applied, d *Desired) { d.State = largeState(30) }, 4 << 20, true},
 		"the first start needs no resize": {
 			func(a *Applied, d *Desired) {
@@ -294,12 +296,13 @@ func TestDictSizeFor(t *testing.T) {
 	}
 }
 
-// For any sequence of states, applying the deltas must give exactly the desired dict. No pointer may lack its body at any step,
-// the incremental diff must equal the full diff, and a second diff must be empty.
+// For any sequence of states, applying the deltas must give exactly the desired dict. No pointer may lack its body at any step, and a
+// second diff must be empty. The function Changes compares the whole state with the dict. The method changes examines only the objects that
+// differ from the previous state, and must give the same delta.
 func TestPropertyDeltaLeadsToState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		pointers, bodies := map[string]string{}, map[string]int{}
-		var last luastate.State
+		pointers, bodies := map[string]string{}, map[string]int{} // the simulated dict: hashes by pointer, and body lengths by hash
+		var previousState luastate.State
 		for range rapid.IntRange(1, 8).Draw(t, "pushes") {
 			anyName := rapid.SampledFrom([]string{"cert/a", "host/", "host/a", "host/b", "setting/s", "sni/a", "upstream/a", "upstream/b"})
 			names := rapid.SliceOfNDistinct(anyName, 0, 8, rapid.ID[string]).Draw(t, "names")
@@ -314,16 +317,16 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 				objects = append(objects, newObject(n, "hash-"+b, b))
 			}
 			state := luastate.NewState(objects...)
-			before := map[string]string{}
+			pointersBefore := map[string]string{}
 			for k, v := range pointers {
-				before[k] = v
+				pointersBefore[k] = v
 			}
 			delta := Changes(pointers, bodies, state)
-			incremental := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: last}.changes(state)
+			incremental := Applied{Pointers: pointers, Bodies: bodies, Known: true, State: previousState}.changes(state)
 			if diff := cmp.Diff(delta, incremental); diff != "" {
 				t.Fatalf("the two diffs differ (-full +incremental):\n%s", diff)
 			}
-			last = state
+			previousState = state
 
 			// Apply the delta step by step, in the order of a real push.
 			checkNoDanglingPointer := func(step string) {
@@ -349,7 +352,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			for _, o := range state.Objects() {
 				if !o.Keep {
 					want[o.Key] = o.Hash
-				} else if h, ok := before[o.Key]; ok {
+				} else if h, ok := pointersBefore[o.Key]; ok {
 					want[o.Key] = h
 				}
 			}

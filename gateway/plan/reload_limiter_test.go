@@ -10,14 +10,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// Each reload occupies one of eight slots for draining workers. A namespace that keeps requesting reloads gets four at once,
-// and then one every ten minutes. Another namespace does not have to wait, and its reload also applies the postponed changes.
+// After a reload, nginx's old workers drain their connections. Each such generation of workers occupies one of eight slots. A namespace
+// that keeps requesting reloads may fill half of the slots at once, and then gets one reload every ten minutes. Another namespace does not
+// have to wait, and its reload also applies the postponed changes of the first namespace.
 func TestReloadLimiter(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	const slots = 8
 	var limiter ReloadLimiter
-	draining := 0
+	draining := 0               // the number of occupied slots; the old workers never exit, until the last loop of this test
 	reloads := map[string]int{} // by namespace
+	// requestReload asks for one reload on behalf of the namespaces. It returns how long that reload must wait, or 0 if it has happened.
 	requestReload := func(namespaces ...string) time.Duration {
 		wait := limiter.Delay(namespaces, draining, slots, now)
 		if wait == 0 {
@@ -50,6 +52,7 @@ func TestReloadLimiter(t *testing.T) {
 	if reloads["greedy"] > 4+1+6 || reloads["greedy"] < 4+1+5 {
 		t.Errorf("the reloads after an hour are %v, want 10 or 11 for greedy", reloads)
 	}
+	// As long as most slots are free, even the greedy namespace does not have to wait.
 	for range 20 {
 		draining = 1 // old workers exit quickly, because there are no long-lived connections
 		if wait := requestReload("greedy"); wait != 0 {
@@ -58,15 +61,16 @@ func TestReloadLimiter(t *testing.T) {
 	}
 }
 
-// nginx lacks two profiles (sets of proxy settings), and the reload is postponed. The routes must then behave as follows:
+// A profile is a set of proxy settings that must be written into nginx.conf. Here nginx.conf lacks two profiles, and the reload is
+// postponed. Until that reload, the routes must behave as follows:
 //   - /tuned keeps its old buffers, but gets its new backend.
-//   - /secure switches to HTTPS, so it keeps both its old protocol and its old backend.
+//   - /secure is meant to switch to HTTPS, which its new backend may require. So it keeps both its old protocol and its old backend.
 //   - /fresh is new, so it is unavailable.
 //   - /usual needs no new profile, and is unaffected.
 func TestPostpone(t *testing.T) {
-	standard, previous, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
+	standard, oldBuffers, newBuffers := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
-	isMissing := func(p model.Profile) bool { return p == fresh || p == https }
+	isMissing := func(p model.Profile) bool { return p == newBuffers || p == https }
 	// MaxBodyBytes stands for any setting that needs no reload, and must therefore take effect at once.
 	bodyLimitByBackend := map[string]int64{"x": 1, "old": 3, "newer": 5}
 	route := func(path string, p model.Profile, backend string) *model.Route {
@@ -76,15 +80,16 @@ func TestPostpone(t *testing.T) {
 			Source:   model.Source{Kind: "Ingress", Namespace: "n", Name: "i"},
 		}
 	}
+	// newModel puts the given routes on the host h.test. The route of the other host, a.test, never changes.
 	newModel := func(profiles []model.Profile, routes ...*model.Route) *model.Model {
 		return &model.Model{
 			Profiles: profiles,
 			Hosts:    []*model.Host{{Name: "a.test", Routes: []*model.Route{route("/", standard, "x")}}, {Name: "h.test", Routes: routes}},
 		}
 	}
-	before := newModel(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
-	desired := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"),
-		route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
+	before := newModel(nil, route("/tuned", oldBuffers, "old"), route("/secure", standard, "old"))
+	desired := newModel([]model.Profile{oldBuffers, newBuffers, https}, route("/tuned", newBuffers, "newer"), route("/secure", https, "newer"),
+		route("/fresh", newBuffers, "newer"), route("/usual", standard, "newer"))
 	if got := fmt.Sprint(NamespacesNeedingReload(desired, isMissing)); got != "[n]" {
 		t.Errorf("the namespaces that need a reload are %s", got)
 	}
@@ -112,16 +117,18 @@ func TestPostpone(t *testing.T) {
 	if fmt.Sprint(waiting) != "[{{Ingress n i  } h.test true} {{Ingress n i  } h.test true} {{Ingress n i  } h.test false}]" {
 		t.Errorf("the waiting routes are %v, want two served routes and one unavailable route", waiting)
 	}
-	if desired.Hosts[1].Routes[0].Profile != fresh {
+	if desired.Hosts[1].Routes[0].Profile != newBuffers {
 		t.Error("the model was changed")
 	}
+	// Without a previous model, even /tuned has no old profile to fall back on.
 	next, _ = Postpone(desired, nil, isMissing)
 	if next.Hosts[1].Routes[0].Unavailable == "" {
 		t.Error("a route without a previous version is served")
 	}
 }
 
-// A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
+// A route is changed so that Lua must set up the TLS connection to its backend. None of the old profiles below can do that, so the route
+// must be unavailable until the reload.
 func TestPostponedBackendTLSFailsClosed(t *testing.T) {
 	// Steps lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}

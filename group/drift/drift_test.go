@@ -18,9 +18,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// A Comparer detects when edge hosts drift apart. It compares the hosts every 5 s (interval). Hosts differ briefly while a change spreads,
-// so a difference is reported only after both sides have been unchanged for 8 s, or one side for a minute. That is why the tests wait for
-// 20 s, or for 80 s if one side keeps changing.
+// A Comparer detects when edge hosts drift apart. It compares the hosts every 5 s, which is the constant interval. Hosts differ briefly
+// while a change spreads. So a difference is reported only after both hosts have been unchanged for 8 s, or after one host has been
+// unchanged for a minute. That is why the tests wait for 20 s, or for 80 s if one host keeps changing.
 
 // host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
 type host struct {
@@ -34,7 +34,7 @@ type host struct {
 	mu      sync.Mutex
 	version string
 	state   map[string]string
-	edits   int // counts the changes, so that the Comparer knows when to read the state again
+	edits   int // counts the changes; the Comparer gets it from stamp, and reads the state again whenever it has changed
 }
 
 // newPair starts two hosts with the same 1,000 items, named "host 0" to "host 999", and lets them compare their state.
@@ -69,8 +69,8 @@ func (h *host) stamp() any {
 	return h.edits
 }
 
-// readFacts returns the version and the items to compare. Items are grouped into parts, of which the tests use only the served state.
-// A nil state means that the host does not know this part yet.
+// readFacts returns the version and the items to compare. A Comparer groups items into parts. The tests use only the part State, which is
+// the state that the host serves. If h.state is nil, the host does not know that part yet.
 func (h *host) readFacts() Facts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,7 +119,7 @@ func (h *host) requireDifferences(t *testing.T, want string) {
 	}
 }
 
-// Changes that reach the two hosts 0.7 s apart must never be reported.
+// Hosts exchange no requests while nothing changes. Changes that reach the two hosts 0.7 s apart must never be reported.
 func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
@@ -130,8 +130,8 @@ func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 		}
 		for i := range 200 {
 			for _, h := range []*host{a, b} {
-				h.set("host 1", fmt.Sprint(i))
-				h.set(fmt.Sprint("host ", i), "2")
+				h.set("host 1", fmt.Sprint(i))     // this item changes all the time
+				h.set(fmt.Sprint("host ", i), "2") // each of these items changes once
 				advanceTime(700 * time.Millisecond)
 				a.requireDifferences(t, "")
 				b.requireDifferences(t, "")

@@ -53,6 +53,8 @@ func requireRoot(t *testing.T) {
 	needs.OrSkip(t, needs.Root()) // only root may switch users
 }
 
+// Reexec runs the current command line again, as the account and with only the given capabilities. The child is this test binary, in which
+// TestMain calls printCredentials.
 func TestReexecDropsPrivileges(t *testing.T) {
 	requireRoot(t)
 	t.Setenv(reexecVariable, "1")

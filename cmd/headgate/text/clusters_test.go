@@ -17,6 +17,7 @@ func TestOutputAfterShiftingANamespace(t *testing.T) {
 	at := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	blue := admin.Cluster{Name: "blue", Home: true, Weight: 100, Percent: 100, InUse: true, Source: admin.Source{Healthy: true}}
 	green := admin.Cluster{Name: "green", InUse: true, StoredAt: at, Problems: []string{"connection\nrefused"}}
+	// ClustersShifted prints the result of the command. The values only serve to make each kind of line appear in testdata/clusters.txt.
 	checkGolden(t, "clusters.txt", printToString(t, ClustersShifted, clusters.Overview{
 		Shifted: at,
 		Hosts:   []clusters.Partner{{Name: "edge2"}, {Name: "edge3", Error: "it does not respond"}},
@@ -39,7 +40,8 @@ func TestOutputAfterShiftingANamespace(t *testing.T) {
 	}
 }
 
-// A source stays Healthy until several requests in a row have failed. The status must still show the first error.
+// A cluster's connection (its Source) stays Healthy until several requests in a row have failed. The status must report the first failed
+// request anyway.
 func TestAnAPIServerThatHasJustFailedIsNotCalledHealthy(t *testing.T) {
 	blue := admin.Cluster{Name: "blue", Source: admin.Source{Healthy: true, Error: "timeout"}}
 	if status := printToString(t, Status, admin.Status{Clusters: []admin.Cluster{blue}}); !strings.Contains(status, "API server failing") {

@@ -21,8 +21,8 @@ func fakeCounter(list ...int) func() (int, error) {
 	}
 }
 
-// Progress shows how many connections are still open while a host drains. Here, four polls take three intervals, and the repeated
-// count of 3 is printed only once.
+// Progress shows how many connections are still open while a host drains. Here it polls four times, with three pauses in between. The
+// repeated count of 3 is printed only once.
 func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -52,7 +52,7 @@ func TestProgressStopsOnTimeoutOrError(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		start := time.Now()
-		p := Progress{W: &out, Overwrite: true}
+		p := Progress{W: &out, Overwrite: true} // Overwrite redraws a single line, as on a terminal
 		left, err := p.Wait(ctx, fakeCounter(9, 7))
 		if err != nil || left != 7 {
 			t.Errorf("Wait returned %d, %v; want 7 connections", left, err)

@@ -20,7 +20,8 @@ func TestStatus(t *testing.T)      { checkGoldenOutputs(t, "api/admin", "status"
 func TestVIPStatus(t *testing.T)   { checkGoldenOutputs(t, "daemon/vipd", "vip", VIPStatus) }
 func TestExplanation(t *testing.T) { checkGoldenOutputs(t, "ops/explain", "explain", Explanation) }
 
-// Error messages can contain untrusted text. In all three places, line breaks and terminal escape sequences must be replaced.
+// Error messages can contain untrusted text. The status shows such messages in three places: its own error, the last reload and the
+// problems. In each, line breaks and the escape character of terminal sequences must be replaced.
 func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	const message = "first\nMAINPID=1\x1b[31m"
 	s := admin.Status{Error: message, LastReload: &admin.Reload{Error: message}, Problems: []admin.Problem{{Message: message}}}

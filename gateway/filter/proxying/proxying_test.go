@@ -31,15 +31,15 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 	policyWithoutBuffering := fromPolicy
 	policyWithoutBuffering.RequestBuffering = nil
 	for name, c := range map[string]struct {
-		isGatewayAPIRule, streamsRequests bool
+		isGatewayAPIRule, streamsRequests bool // streamsRequests means that the route does not buffer request bodies so far
 		settings                          claim.Settings
 		want                              claim.Proxying
 	}{
 		"a plain Ingress": {want: fromPolicy},
 		// The administrator's defaults for all Ingresses lose to the policy.
 		"ingressDefaults": {settings: claim.Settings{Proxying: &claim.Proxying{RequestBuffering: new(true), BufferSize: 40}}, want: fromPolicy},
-		// OwnBuffering and OwnBuffers say that the Ingress itself has set RequestBuffering and BufferSize. The filter then passes zero for
-		// both, which keeps the route's values. Only Send comes from the policy.
+		// OwnBuffering and OwnBuffers say that the Ingress's annotations have set RequestBuffering and BufferSize. The filter then applies zero
+		// values for both, which leave the route unchanged. The annotations also win for MaxBody and Read, so only Send comes from the policy.
 		"annotations": {
 			settings: claim.Settings{Proxying: fromObject, OwnBuffering: true, OwnBuffers: true},
 			want:     claim.Proxying{MaxBody: fromObject.MaxBody, Send: time.Hour, Read: time.Second},
@@ -52,9 +52,8 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		"a rule that needs the whole body": {isGatewayAPIRule: true, want: policyWithoutBuffering},
 	} {
 		w := &recordingWorld{}
-		// Fit applies the filter to one route. Claim describes the object that defines the route, and DependsOnOtherObjects
-		// marks a Gateway API object.
-		// This filter only changes settings, so Fit must return no filter for nginx to run on each request.
+		// Fit applies the filter to one route. Claim describes the object that defines the route, and its field DependsOnOtherObjects marks a
+		// Gateway API object. This filter only changes settings, so Fit must return no filter for nginx to run on each request.
 		runtimeFilter, err := f.Fit(&filter.Env{
 			World: w, Claim: &claim.Claim{DependsOnOtherObjects: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
 			Route: &model.Route{Profile: model.Profile{RequestUnbuffered: c.streamsRequests}},

@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter.
+// TestPushedJSON checks the JSON that the proxy receives for the filter. All fields are set at once, to arbitrary values.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{
 		Status: 301, To: "/new", Relative: true, Host: "b.test",

@@ -10,8 +10,8 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for a respond block in the policy shop/p.
 // The block is the YAML below spec.respond in an EdgePolicy. It makes the gateway send a fixed response.
 func TestPushedJSON(t *testing.T) {
-	// w is an empty fake cluster. w.Pushed translates a block into JSON, and filtertest.ExpectPushedJSON compares
-	// that JSON with the expected text.
+	// A World is a fake cluster, which is empty here. Its method Pushed translates a block into the JSON for the proxy. Kind describes the
+	// block "respond". The status and the content type are defaults.
 	var w blocktest.World
 	filtertest.ExpectPushedJSON(t, w.Pushed(t, Kind(), `{body: ok}`),
 		`{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)

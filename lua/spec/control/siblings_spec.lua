@@ -9,7 +9,7 @@ local function fake_open(files)
 end
 
 describe("the liveness check for other nginx workers", function()
-    -- A stat file starts with "pid (name) state parent". The master has PID 10, and the state Z means zombie.
+    -- A stat file starts with "pid (name) state parent". This worker has PID 11, its master has PID 10, and the state Z means zombie.
     local is_alive = siblings.new(fake_open({
         ["/proc/self/stat"] = "11 (nginx) R 10 10 10 0",
         ["/proc/12/stat"] = "12 (nginx) S 10 10 10 0",

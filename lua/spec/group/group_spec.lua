@@ -16,7 +16,7 @@ describe("a group", function()
     -- clock is a fake of the API that filters use (the PDK), with an adjustable time: clock.time, in seconds.
     local clock, folder
 
-    --- A shared dict whose keys expire.
+    --- Return a fake shared dict whose keys expire by `clock`. It extends fixture.dict, which keeps its entries in the table `values`.
     local function new_dict()
         local dict, expires_at = fixture.dict(), {}
         local get, add, incr = dict.get, dict.safe_add, dict.incr
@@ -37,7 +37,7 @@ describe("a group", function()
             expires_at[key] = clock.time + seconds
         end
         function dict:safe_add(key, value, seconds)
-            self:get(key)
+            self:get(key) -- drops the key if it has expired
             local added = add(self, key, value)
             if not added then
                 return added
@@ -56,11 +56,12 @@ describe("a group", function()
         return dict
     end
 
-    --- Simulate a host that enforces one limit. Its quota files are in a folder named after it. `levels` optionally sets their size.
+    --- Simulate a host that enforces one limit, such as { requests = 100, per = "day" }. The host stores its quota counters in files, in a
+    -- folder named after the host. `levels` is optional, and lists the number of buckets in each level of such a file.
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
         local own_stores = stores.new({ now = clock.now })
-        -- The sender queues the records for the other hosts. Its timer (`later`) never fires, so host.take flushes it.
+        -- The sender queues the records for the other hosts. Its timer (`later`) never fires, so host.take below flushes the sender.
         local group = sender.new({
             dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
             now = clock.now, later = function() return true end,
@@ -74,9 +75,10 @@ describe("a group", function()
             policy = "shop/p", counters = "c", by = "address", group = true,
             requests = limit.requests, per = limit.per,
         } } }
-        hooks.build(conf, {})
+        hooks.build(conf, {}) -- prepares the filter's configuration, as a worker does when it loads a route
         local host = { group = group }
-        -- put and get are the HTTP handlers that the daemon calls. args is their query, and body their request or response body.
+        -- put and get are the HTTP handlers through which the daemon delivers records and reads the host's state. The test calls them
+        -- without HTTP: it puts the query into `args`, and both the request body and the response body pass through `body`.
         local args, body
         local put, get = control.new({
             now = clock.now, yield = function() end, group = group, stores = own_stores,
@@ -91,7 +93,7 @@ describe("a group", function()
         function host.admits(requests, address)
             local admitted = 0
             for _ = 1, requests do
-                -- In this fake request, `get` returns the client IP in binary form, so any four bytes will do.
+                -- In this fake request, `get` returns the client IP in binary form, so any four bytes will do. `answer` sends a rejection.
                 local rejected = hooks.limit(conf, {
                     get = function() return address or "abcd" end, exempt = function() end,
                     answer = function() return true end,
@@ -153,7 +155,7 @@ describe("a group", function()
         local ticks_per_exchange = math.max(20, 3 * (#offered - 1)) -- 30 ms for each other host, but at least 200 ms
         for i = 1, #offered do
             hosts[i] = new_host(i, limit)
-            pending_requests[i] = i / #offered
+            pending_requests[i] = i / #offered -- different start values, so that the hosts' requests do not all come in the same tick
         end
         for tick = 0, 100 * seconds - 1 do
             local second = math.floor(tick / 100) + 1
@@ -222,20 +224,21 @@ describe("a group", function()
         end
         c.catch_up(a)
         a.catch_up(c)
-        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) }) -- 10 + 20 + 5 of the 100 requests were used before
+        -- 10 + 20 + 5 of the 100 requests are used, so c admits 65. Host a has not heard of those 65 yet, so it still admits a request.
+        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) })
         a.give(c.take())
         assert.equal(0, a.admits(100))
     end)
 
     it("restores all counts of a host that has lost its disk, including its own", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
-        -- The clients "0001" to "3000" send one to three requests each.
+        -- The clients "0001" to "3000" send one to three requests each. For example, "0002" sends three, and "3000" sends one.
         for i = 1, 3000 do
             a.admits(i % 3 + 1, ("%04d"):format(i))
         end
         b.give(a.take())
         b.admits(40, "0002")
-        b.take() -- these records are lost
+        b.take() -- these records are lost, so a can learn of the 40 requests only by catching up
         a = new_host("reinstalled", DAILY)
         assert.is_true(a.catch_up(b) > 3) -- the state spans several pages
         assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") }) -- these clients had used 3 + 40 and 1
@@ -261,15 +264,16 @@ describe("a group", function()
         local a, b, out = new_host("a", DAILY), new_host("b", DAILY), buffer.new()
         a.admits(10)
         clock.time = clock.time + 86400
-        -- A quota record has a key, the name of the quota file, a count and the end of the period. This name tries to leave the folder.
+        -- A quota record has a key, the name of the quota file, a count and the end of the period. The name in this record tries to
+        -- leave b's folder.
         records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
         local unknown_kind = 99
         records.put(out, unknown_kind, "key", "text", 1, 1)
-        local expired = a.take()
+        local expired = a.take() -- the records of the 10 requests of the previous day
         -- This 12-byte header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes, but only "123" follows.
         local truncated = "\2\8\9\0aaaabbbb123"
         b.give(out:get() .. expired .. truncated)
-        assert.equal(1, b.catch_up(b)) -- b's whole state still fits into one page
+        assert.equal(1, b.catch_up(b)) -- reading its own state only serves to count b's pages
         assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
         assert.equal(100, b.admits(200))
     end)
@@ -278,12 +282,14 @@ describe("a group", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
         local keys = {} -- for each host, its TLS ticket keys in one string
         for _, host in ipairs({ a, b }) do
+            -- hello is the handler that runs at the start of each TLS handshake. `seconds` is the lifetime of a TLS session.
             host.hello = tickets.before_hello(nil, {
                 group = host.group, seconds = 600, now = clock.now,
                 keys = { use = function() end, set = function(text) keys[host] = text end },
             })
         end
-        -- Advance the clock, run a handshake on both hosts, and return the key with which host a encrypts. It is the first 80-byte key.
+        -- Advance the clock, and run a handshake on both hosts. Return the key with which host a encrypts new tickets. Each key has
+        -- 80 bytes, and that key is the first in the string.
         local function current_key_after(seconds)
             clock.time = clock.time + seconds
             a.hello()
@@ -302,6 +308,7 @@ describe("a group", function()
         current_key_after(600) -- the lifetime of a session
         assert.is_false(can_decrypt(a, first))
         assert.is_false(can_decrypt(b, first))
+        -- After catching up, a must also be able to decrypt the tickets that b issues.
         a.catch_up(b)
         a.hello()
         assert.is_true(can_decrypt(a, keys[b]:sub(1, 80)))

@@ -8,7 +8,7 @@ end
 
 describe("rewrite", function()
     local long = ("a/"):rep(100)
-    -- Each case is { title, rewrite target, regex captures, expected path, expected query }.
+    -- Each case is { title, rewrite target, regex captures, expected path, expected query }. A missing query means nil.
     -- In a target, a number stands for a capture group, so { "/x/", 1 } means "/x/$1".
     local cases = {
         { "literal", { "/new" }, {}, "/new" },

@@ -2,8 +2,8 @@ local certificate = require "headgate.listener.certificate"
 local fixture = require "spec.support.fixture"
 
 describe("the choice of a certificate by SNI", function()
-    -- sni maps server names to certificate IDs ("" is the catch-all), and pems maps IDs to certificates.
-    -- The chain "A" belongs to an exact name, "W" to a wildcard, and "D" is the default certificate.
+    -- sni maps server names to certificate IDs, and pems maps those IDs to certificates. In sni, the name "" is the catch-all.
+    -- Each fake chain is one letter. a.x gets "A", *.x gets "W" (for wildcard), and some tests make "D" the default certificate.
     -- The name gone.y refers to a certificate that does not exist.
     local sni, pems
     local hosts -- the set of hostnames that have routes
@@ -69,7 +69,8 @@ describe("the choice of a certificate by SNI", function()
     it("uses the default certificate, not a wildcard's, for a host without a certificate", function()
         settings = { defaultCertificate = "d" }
         hosts = { ["pay.x"] = true, ["*.z"] = true }
-        sni[""] = "w"
+        sni[""] = "w" -- the catch-all also gets the chain "W"
+        -- pay.x has routes but no certificate of its own, so it must not get the certificate of *.x.
         assert.equal("D", handshake("pay.x"))
         assert.equal("D", handshake("Pay.X."))
         assert.equal("W", handshake("other.x"))
@@ -82,14 +83,15 @@ describe("the choice of a certificate by SNI", function()
         assert.equal("A", handshake("A.X."))
         assert.equal("W", handshake("b.x"))
         local long = ("a"):rep(300) .. ".x"
+        -- None of these names has a usable certificate. For example, *.x matches only one label, and so does not match a.b.x.
         for _, name in ipairs({ "a.b.x", "x", "", ".x", "*.x", "gone.y", long, "\0.x\0" }) do
             assert.equal("static", handshake(name), name)
         end
-        assert.equal("static", handshake(nil))
+        assert.equal("static", handshake(nil)) -- the client sends no SNI
         settings = { defaultCertificate = "d" }
         assert.equal("D", handshake("gone.y"))
         assert.equal("D", handshake(nil))
-        sni[""] = "w"
+        sni[""] = "w" -- a catch-all takes precedence over the default certificate
         assert.equal("W", handshake("other"))
     end)
 
@@ -108,7 +110,8 @@ describe("the choice of a certificate by SNI", function()
         assert.equal("A", handshake("a.x"))
         assert.equal("A", handshake("a.x"))
         assert.equal("not PEM", report.errors["cert/a"])
-        assert.equal(2, parse_count)
+        assert.equal(2, parse_count) -- each of the two versions was parsed once
+        -- The certificate "w" has never been used, so there is no previous version to keep.
         pems.w = { chain = "bad", key = "k" }
         assert.equal("static", handshake("b.x"))
     end)

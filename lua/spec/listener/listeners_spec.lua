@@ -2,10 +2,11 @@ local listeners = require "headgate.listener.listeners"
 
 local CONFIG_VERSION = 1
 
---- Create a listener lookup with two Ingress classes that have their own addresses. Other addresses, such as 192.0.2.11, are shared.
--- `hosts` is the set of configured hostnames, where "wiki.test/@internal" is wiki.test in the class "internal".
--- `gateway_ports` lists the ports that nginx has opened only for Gateways. lookup:port(address, port) describes what is served there, and
--- returns nil for a shared address.
+--- Create the lookup that finds out what an address and port serve. The Ingress classes "external" and "internal" have their own
+-- addresses. All other addresses, such as 192.0.2.11, are shared by the ordinary Ingresses.
+-- lookup:port(address, port) describes what is served there, and returns nil for a shared address.
+-- @tparam table hosts the set of configured hostnames; "wiki.test/@internal" is wiki.test in the class "internal"
+-- @tparam table|nil gateway_ports the ports that nginx has opened only for Gateways
 local function new_lookup(hosts, gateway_ports)
     local ports = {
         addresses = {}, ports = {},
@@ -14,7 +15,8 @@ local function new_lookup(hosts, gateway_ports)
             { name = "internal", addresses = { "10.0.0.10" }, defaultCertificate = "edge/corp" },
         },
     }
-    -- A fake of the worker's configuration cache. kind() returns a store, whose get() passes an object through build().
+    -- A fake of the worker's cache of pushed objects, which has only the object "ports". The lookup passes a function `build` to kind(),
+    -- and expects get() to return the object as converted by that function.
     local state = {
         kind = function(_, _, build)
             return { get = function(_, name) return name == "ports" and build(ports) or nil end }
@@ -24,7 +26,7 @@ local function new_lookup(hosts, gateway_ports)
         state = state, config = { gateway_ports = gateway_ports or {} },
         has_host = function(name) return hosts[name] == true end,
     })
-    assert.truthy(lookup:in_use(CONFIG_VERSION))
+    assert.truthy(lookup:in_use(CONFIG_VERSION)) -- loads the configuration, which lookup:port needs
     return lookup
 end
 
@@ -50,6 +52,7 @@ describe("the addresses of Ingress classes", function()
         local function withholds(address, name)
             return lookup:withholds(lookup:port(address, 80), name, CONFIG_VERSION)
         end
+        -- wiki.test belongs only to "internal". shop.test belongs to "external" and to an ordinary Ingress.
         assert.is_false(withholds("10.0.0.10", "wiki.test"))
         assert.is_true(withholds("192.0.2.10", "wiki.test"))
         assert.is_true(withholds("192.0.2.11", "wiki.test"))
@@ -61,7 +64,8 @@ describe("the addresses of Ingress classes", function()
 end)
 
 describe("the listeners that cover a host name", function()
-    -- Return the set of IDs of the listeners that match a hostname. In `objects`, each port maps hostnames to listener IDs.
+    -- Return the set of IDs of the Gateway listeners that match a hostname. `objects` has the pushed objects: "ports" lists the ports,
+    -- and each "port/<address>" maps the hostnames on that port to listener IDs.
     local function covering(name, objects)
         local function kind(_, _, build)
             return { get = function(_, key) return objects[key] and build(objects[key], key) end }

@@ -1,6 +1,7 @@
 local memory = require "headgate.pdk.memory"
 
--- The calls are set(key, configuration version, value, TTL in seconds, size in bytes) and get(key, configuration version).
+-- A filter can cache the result of an access check in its worker. The calls are set(key, configuration version, value, TTL in seconds,
+-- size in bytes) and get(key, configuration version).
 describe("the per-worker cache of check results", function()
     local now, cache
     before_each(function()

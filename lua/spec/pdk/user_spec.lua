@@ -17,6 +17,7 @@ describe("the name of a user", function()
     end)
 
     it("can still be derived from the reduced claims that a session stores", function()
+        -- The table maps the expected display name to the claims. The display name is shown only to the user, so it may be unverified.
         for display_name, claims in pairs({
             ["ann@example.com"] = { sub = "1", email = "ann@example.com", email_verified = true },
             bob = { sub = "2", preferred_username = "bob" },

@@ -9,7 +9,8 @@ local router = require "headgate.route.router"
 local split = require "headgate.route.split"
 
 --- Run the routing phase of one request against a fake nginx, and return its effects. The main options are:
---   var, scheme: the nginx variables, and "http", "https" or "forwarded" (behind a trusted proxy)
+--   var: the nginx variables
+--   scheme: "http" (the default), "https", or "forwarded" if a trusted proxy has reported the scheme in $headgate_scheme
 --   host, broken: the virtual host that the fake router finds, and whether its configuration cannot be decoded
 --   route, captures, err: the route that matches the path, its regex captures, and the error of a failed regex
 --   rest: the host's fallback route, for requests that match no path
@@ -100,7 +101,7 @@ local function run(options)
     return result
 end
 
--- An upstream with one endpoint. In the tests, a route's `policy` is an opaque string of backend settings, which is only passed on.
+-- An upstream with one endpoint. In the tests, a route's `policy` is a string of backend settings, which is passed on without being read.
 local UPSTREAM = { count = 1, pool = "07_http", runtime = {} }
 local HOST = { name = "h" }
 
@@ -116,6 +117,7 @@ describe("request", function()
     end)
 
     it("responds with 503, not 404, if the lookup ran just before the first configuration arrived", function()
+        -- The worker has seen no configuration yet (stamp = 0), although the first one has been committed meanwhile.
         assert.equal(503, run({ var = { host = "h" }, stamp = 0, revision = 1 }).status)
     end)
 
@@ -149,7 +151,7 @@ describe("request", function()
         }
         assert.equal("l", run(options).label)
         assert.equal(1, opened)
-        options.before = "u"
+        options.before = "u" -- the same request is routed again, after an internal redirect
         run(options)
         assert.equal(1, opened)
     end)
@@ -195,9 +197,9 @@ describe("request", function()
     end)
 
     describe("with limits", function()
-        -- Run a request for an upstream with a concurrency limit. `full` means that the limit is reached, and `unlimited` that there
-        -- is none. A "+" in $headgate_peer marks a request that counts towards the limit, so "+a:1" is such a request to the endpoint a:1.
-        -- result.counted lists the requests that were released from a limit, as { upstream ID, $headgate_peer }.
+        -- Run a request for an upstream with a concurrency limit. The option `full` means that the limit is reached, and `unlimited`
+        -- that there is no limit. A "+" in $headgate_peer marks a request that counts towards the limit. For example, "+a:1" is such a
+        -- request to the endpoint a:1. result.counted lists the requests that have stopped counting, as { upstream ID, $headgate_peer }.
         local function run_with_limit(options)
             local counted = {}
             local test_upstream = {
@@ -277,6 +279,7 @@ describe("request", function()
             var = { host = "h", http_host = "h", content_length = "9" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", maxBody = 10 },
         }
+        -- bodies.reserve reports whether the disk has room for the body. The test controls that with options.room.
         options.bodies = { reserve = function(_, host, length, max_bytes)
             assert.same({ "h", 9, 10 }, { host, length, max_bytes })
             return options.room
@@ -292,7 +295,8 @@ describe("request", function()
         assert.is_nil(run(options).status)
     end)
 
-    -- $hg_loop is the next CDN-Loop header, or "" after too many hops. It only matters for backends outside the cluster.
+    -- nginx.conf computes $hg_loop, which is the CDN-Loop header to send on, or "" after too many hops. The proxy checks it only for
+    -- an upstream whose endpoints may be outside the cluster (`outside`).
     it("responds with 508 to a forwarding loop", function()
         local test_upstream = { count = 1, pool = "07_http", runtime = {}, outside = true }
         local function run_with_hops(hops)
@@ -302,7 +306,7 @@ describe("request", function()
         local result = run_with_hops("cdn, headgate")
         assert.same({ nil, "cdn, headgate" }, { result.status, result.sent["CDN-Loop"] })
         assert.equal(508, run_with_hops("").status)
-        test_upstream.outside = nil -- pods
+        test_upstream.outside = nil -- an upstream of pods
         assert.is_nil(run_with_hops("").status)
     end)
 
@@ -320,6 +324,7 @@ describe("request", function()
             return run({ scheme = scheme, host = HOST, upstream = UPSTREAM, route = route,
                 var = { host = "h", http_host = "h", headgate_scheme = "https" } }).stripped_forwarding_headers
         end
+        -- nginx.conf clears these headers itself, except behind a trusted proxy and in a profile with its own list of headers ("known").
         assert.is_false(strips_forwarding_headers("http", {}))
         assert.is_true(strips_forwarding_headers("forwarded", {}))
         assert.is_false(strips_forwarding_headers("https", { profile = "other" }))
@@ -347,7 +352,7 @@ describe("request", function()
         assert.is_nil(redirect_location("https", {}))
         assert.is_nil(redirect_location("http", { uri = "/open/x" }))
         assert.is_nil(redirect_location("forwarded", { headgate_scheme = "https" }))
-        assert.is_nil(redirect_location("forwarded", { headgate_scheme = "odd" }))
+        assert.is_nil(redirect_location("forwarded", { headgate_scheme = "odd" })) -- only the scheme "http" is redirected
         local function location_with_forwarded_host(host)
             return redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = host })
         end
@@ -363,6 +368,7 @@ describe("request", function()
     end)
 
     it("replaces a Host header that differs from the host in the request line", function()
+        -- `host` is nginx's $host, which comes from the request line if that has a host. `header` is the client's Host header.
         local function host_for_backend(host, header)
             return run({ var = { host = host, http_host = header }, host = HOST, upstream = UPSTREAM,
                 route = { backend = "u" } }).var.headgate_host
@@ -382,14 +388,15 @@ describe("request", function()
             local var = { host = "h", http_host = "h", binary_remote_addr = address }
             return run({ var = var, host = HOST, upstream = UPSTREAM, route = route, lists = lists })
         end
-        local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } } -- 10.0.0.0/8; "\10\0\0\1" is 10.0.0.1
+        -- An allow-list holds the start and the end of each range, here of 10.0.0.0/8. A client IP is binary: "\10\0\0\1" is 10.0.0.1.
+        local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } }
         assert.equal("u", request_from("\10\0\0\1", lists).upstream)
         assert.equal(403, request_from("\11\0\0\1", lists).status)
         assert.equal(503, request_from("\10\0\0\1", {}).status) -- the list is missing
         route.origin, route.rewrite = "https://new", { "/x?y" } -- a rewrite with an origin is a redirect
         assert.equal("https://new/x?y", request_from("\10\0\0\1", lists).location)
         assert.is_nil(request_from("\11\0\0\1", lists).location)
-        route.clients = nil
+        route.clients = nil -- without an allow-list, every client is redirected
         assert.equal(302, request_from("\11\0\0\1", {}).status)
         route.unavailable = true
         assert.equal(503, request_from("\10\0\0\1", lists).status)
@@ -405,6 +412,7 @@ describe("request", function()
     end)
 
     it("shares requests by weight", function()
+        -- Return the backend that a random number between 0 and 1 selects. Without weights, both backends have the weight 1.
         local function pick(weights, random_value)
             local route = router.build_route("h", { backends = { "a", "b" }, weights = weights })
             return split.pick(route.backends, route.bounds, function() return random_value end)

@@ -52,6 +52,7 @@ describe("uploads", function()
     end)
 
     it("does not let streams of unknown length, such as gRPC, use up the windows for files", function()
+        -- The two kinds of upload have separate budgets, so the same namespace gets 32 windows for each.
         assert.equal(32, count_accepted(gets_large_window, "a", UNKNOWN_LENGTH))
         assert.equal(32, count_accepted(gets_large_window, "a", 9 * MIB))
     end)
@@ -63,6 +64,7 @@ describe("uploads", function()
     end)
 
     it("refuses only large HTTP/3 uploads beyond the budget", function()
+        -- admit_streamed returns false if the upload must be refused.
         assert.equal(1000, count_accepted(budget.admit_streamed, "a", 9 * MIB)) -- HTTP/2 is never refused
         variables.server_protocol = "HTTP/3.0"
         assert.equal(256, count_accepted(budget.admit_streamed, "a", 9 * MIB)) -- half of 512 MiB

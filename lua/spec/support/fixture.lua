@@ -17,12 +17,13 @@ function _M.dict(limit)
     return setmetatable({ values = {}, limit = limit or math.huge }, { __index = dict })
 end
 
---- Create a handover, which carries routing results to a request's later phases. Every call sees the same request address.
+--- Create a handover, which carries routing results to a request's later phases. A handover identifies a request by its memory address.
+-- The fake always gives the same arbitrary address, so all calls belong to one request.
 function _M.handover()
     return handover.new({ get_request = function() return ffi.cast("void *", 64) end })
 end
 
---- Convert { name, value } pairs to the zero-based array and the count that ffi/header_list.lua returns.
+--- Convert a list of headers, as { name, value } pairs, to the form that ffi/header_list.lua returns: a zero-based array, and its length.
 function _M.header_list(sent)
     local list = {}
     for i, pair in ipairs(sent) do
@@ -62,6 +63,7 @@ function _M.counters()
     }))
 end
 
+-- Return the total length of a fake dict's keys and values.
 local function size(instance)
     local n = 0
     for k, v in pairs(instance.values) do
@@ -104,6 +106,7 @@ function dict:delete(key)
     self.values[key] = nil
 end
 
+-- A real dict keeps lists under its ordinary keys. The fake keeps them in a separate table, `lists`.
 function dict:lpush(key, value)
     self.lists = self.lists or {}
     self.lists[key] = self.lists[key] or {}
@@ -142,7 +145,7 @@ end
 
 function dict.flush_expired() end
 
---- Create a fake worker status report. It stores errors by object key, such as "host/a", and counts its writes.
+--- Create a fake of a worker's status report. It stores errors by the key of the object, such as "host/a", and counts its writes.
 function _M.report()
     local report = { errors = {}, written = 0 }
     function report:failed(key, err) self.errors[key] = err end

@@ -1,4 +1,5 @@
--- Tests the load-balancing algorithms. A peer is an endpoint: `load` is its requests in flight, and `share` its progress in slow start.
+-- Tests the load-balancing algorithms. A peer is an endpoint. Its field `load` is the number of its requests in flight, and `blocked`
+-- takes it out of load balancing. During slow start, `share` is the fraction of its weight that counts: 0.1 means a tenth.
 local crowd = require "spec.support.crowd"
 local ewma = require "headgate.upstream.algorithm.ewma"
 local least_conn = require "headgate.upstream.algorithm.least_conn"
@@ -20,9 +21,11 @@ describe("every algorithm", function()
 
         it("picks only eligible peers: " .. name, function()
             local random = crowd.random()
-            -- The request's state: `tried` is the set of failed addresses, `any` also allows blocked peers, and `key` is the hash key.
+            -- ctx is the state of the request. `tried` is the set of addresses that have failed, `key` is the key for consistent hashing,
+            -- and `any` allows blocked peers too.
             local ctx = {}
             local balancer
+            -- Each round makes a random list of peers and a random request, works out which peers are eligible, and checks five picks.
             for _ = 1, 400 do
                 local list, allowed_count = {}, 0
                 for i = 1, random(6) do
@@ -33,7 +36,7 @@ describe("every algorithm", function()
                         share = random(4) == 1 and random() or nil,
                     }
                 end
-                -- `subset` is for chash: the number of peers that share one hash key.
+                -- Only chash (consistent hashing) reads the option `subset`. It is the number of peers that share one hash key.
                 balancer = algorithm.new(list, balancer, crowd.options({ random = random, subset = random(3) }))
                 assert.equal(list, balancer.peers)
                 ctx.any = random(2) == 1
@@ -80,8 +83,10 @@ describe("every algorithm", function()
             local one = algorithm.new(peers({ "a" }), nil, options)
             assert.equal("a a a", picks(one, 3, { key = "x" }))
 
-            --- Count the instructions that the algorithm needs for n peers. `picked` is per pick. The others are per peer:
-            -- the first build, a rebuild, and a pick that finds all peers blocked.
+            --- Count the Lua instructions that the algorithm needs with n peers. Return four costs:
+            --   built, renewed: the first build of the balancer and a rebuild, each divided by n
+            --   picked: one pick
+            --   searched: one pick that finds all peers blocked, divided by n
             local function measure_costs(n)
                 local many = crowd.pods(n)
                 local balancer
@@ -104,6 +109,7 @@ describe("every algorithm", function()
                 return { built = built, renewed = renewed, picked = picked, searched = searched }
             end
 
+            -- With 20 times as many peers, none of these costs may more than double.
             local few, many = measure_costs(100), measure_costs(2000)
             for operation, cost in pairs(many) do
                 assert.is_true(cost <= 2 * few[operation],
@@ -156,7 +162,7 @@ describe("slow start", function()
                 list[4].share = 0.1
                 local algorithm = require("headgate.upstream.algorithm." .. name)
                 local got = counts(algorithm.new(list, nil, crowd.options()), 31000)
-                -- The new peer's expected part of the requests is 0.1 / 3.1.
+                -- The new peer must get 0.1 / 3.1 of the 31000 picks, which is 1000.
                 assert.near(1000, got[list[4].address], 250)
             end)
         end
@@ -193,8 +199,10 @@ describe("least_conn", function()
 
     it("breaks ties by round robin, also across rebuilds", function()
         local list = peers({ "a", "b", "c" })
+        -- A fixed "random" number makes the round robin start at the first peer.
         local balancer = least_conn.new(list, nil, crowd.options({ random = function() return 1 end }))
         assert.equal("a b c a", picks(balancer, 4))
+        -- The balancer is rebuilt before each pick, but must still share the picks by weight.
         local weighted = peers({ { "a", 3 }, { "b", 1 } })
         local count = { a = 0, b = 0 }
         balancer = nil
@@ -209,7 +217,7 @@ describe("least_conn", function()
     it("finds the idle peers among 1,000", function()
         local list = crowd.pods(1000)
         for i, peer in ipairs(list) do
-            peer.load = i % 100 == 0 and 0 or 5
+            peer.load = i % 100 == 0 and 0 or 5 -- every 100th peer is idle
         end
         local balancer = least_conn.new(list, nil, crowd.options())
         for _ = 1, 10 do
@@ -314,7 +322,7 @@ describe("ewma", function()
         local updated = ewma.new(peers({ "a", "b", "d" }), balancer, options())
         assert.is_true(math.abs(updated:average({ address = "a" }) - 0.1) < 1e-6)
         assert.is_true(math.abs(updated:average({ address = "b" }) - 0.3) < 1e-6)
-        assert.is_true(math.abs(updated:average({ address = "d" }) - 0.2) < 1e-6)
+        assert.is_true(math.abs(updated:average({ address = "d" }) - 0.2) < 1e-6) -- the mean of a and b, without the removed c
         assert.equal(0, updated:average({ address = "c" }))
         updated:observe({ address = "c" }, 1) -- a response from a removed peer is ignored
         assert.equal(0, updated:average({ address = "c" }))
@@ -323,9 +331,10 @@ describe("ewma", function()
     it("keeps averages through random changes of the peers", function()
         local random = crowd.random()
         local balancer
-        local model = {} -- by address: the average after the previous round, and its time
+        local previous_averages = {} -- by address: the average after the previous round, and its time
         for _ = 1, 300 do
             clock = clock + random()
+            -- Choose a random subset of eight peers. The first peer always stays, so that the list is never empty.
             local list, present = {}, {}
             for i = 1, 8 do
                 if random(3) > 1 or i == 1 then
@@ -334,7 +343,8 @@ describe("ewma", function()
                 end
             end
             balancer = ewma.new(list, balancer, options())
-            for address, value in pairs(model) do
+            -- Each peer that has stayed must still have its average, decayed by the time that has passed.
+            for address, value in pairs(previous_averages) do
                 if present[address] then
                     local elapsed = clock - value.at
                     local expected = value.average * math.exp(-elapsed / 10)
@@ -342,12 +352,12 @@ describe("ewma", function()
                     assert.is_true(math.abs(actual - expected) < 1e-9)
                 end
             end
-            model = {}
+            previous_averages = {}
             for _, peer in ipairs(list) do
                 if random(2) == 1 then
                     balancer:observe(peer, random())
                 end
-                model[peer.address] = { average = balancer:average(peer), at = clock }
+                previous_averages[peer.address] = { average = balancer:average(peer), at = clock }
             end
         end
     end)

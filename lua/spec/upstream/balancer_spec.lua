@@ -1,9 +1,11 @@
 -- Tests how the balancer picks peers (endpoints) and decides on retries, against a fake nginx.
 --
--- nginx calls the balancer before each try. The balancer picks a peer, and grants ("promises") in advance that another try may follow.
--- Most retries must be paid from the upstream's retry budget. build(settings, id, previous) creates an upstream.
--- In the settings, budget = { percent, min } allows retries for that percentage of the requests, and `min` retries per second in any case.
--- A peer is "blocked" while it is ejected after failures, or at its concurrency limit. proxy.clock.at is the fake time in seconds.
+-- nginx calls the balancer before each try of a request. The balancer picks a peer, and must also say in advance whether another try
+-- may follow. The tests call that granting or promising a try.
+--
+-- Most retries are charged to the upstream's retry budget. In an upstream's settings, budget = { percent, min } allows retries for that
+-- percentage of the requests, and `min` retries per second in any case. A peer is "blocked" while it is ejected after failures, or
+-- while it is at its concurrency limit.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
@@ -11,6 +13,8 @@ local peers_fixture = require "spec.support.peers_fixture"
 local BUSY = -3 -- NGX_BUSY, the exit code with which the balancer gives up
 
 describe("balancer", function()
+    -- proxy is the fake nginx, and proxy.clock.at is its time in seconds. peers.load(peer) returns the number of requests in flight
+    -- to a peer. build(settings, id, previous version) creates an upstream.
     local proxy, peers, build
 
     before_each(function()
@@ -23,24 +27,30 @@ describe("balancer", function()
         })
     end)
 
+    -- Return the address that the upstream's algorithm picks. `tried` is the optional set of addresses that have already failed.
     local function pick(upstream, tried)
         local peer = balancer.pick(upstream, { tried = tried })
         return peer and peer.address
     end
 
     --- Run the balancer phase once. `request` describes the request so far, and all of its fields are optional:
-    --   failed, status  how the last try ended: "failed", or "next" for a status that asks for a retry. nil means the first try.
-    --   addr, sent, received, header_time, connect_time, times, statuses
-    --                   nginx's $upstream_… variables, with one value per try. For example, addr = "a:1, b:1 : " lists two
-    --                   failed tries; the final " : " stands for the try that is about to begin.
-    --   policy          "connect,send,read,tries,total", with timeouts in milliseconds
-    --   mark            $headgate_peer: "+" if admitted under a concurrency limit, followed by the address of the current peer.
-    --                   The balancer appends "-" when it gives up, or "t-" after a timeout.
-    --   ctx             ngx.ctx; pass the same table for all tries of one request
-    --   kept            whether the last try reused a keepalive connection
-    --   no_spare        this nginx build grants no extra try after a dropped keepalive connection
-    --   refused         set_current_peer() fails
-    -- Returns the balancer's actions: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
+    --   failed    how the last try ended: "failed" for an error or timeout, "next" for a response whose status asks for a retry,
+    --             or nil before the first try
+    --   status    the status of the last try; the default is 502
+    --   addr      $upstream_addr, which has one value per try. For example, "a:1, b:1 : " lists two failed tries. The final " : "
+    --             stands for the try that is about to begin.
+    --   sent, received, header_time, connect_time, times, statuses
+    --             the other $upstream_… variables, in the same format; see calls.var below
+    --   policy    the route's timeouts in milliseconds and its number of tries, as "connect,send,read,tries,total"; a total of 0
+    --             means no limit
+    --   mark      $headgate_peer. It starts with "+" if the request was admitted under a concurrency limit, and continues with the
+    --             address of the current peer. When the balancer gives up, it appends "-", or "t-" after a timeout.
+    --   ctx       ngx.ctx; pass the same table for all tries of one request
+    --   kept      whether the last try reused a keepalive connection
+    --   no_spare  Some nginx builds grant an extra ("spare") try by themselves when the peer has closed a keepalive connection.
+    --             true simulates a build that does not.
+    --   refused   true makes set_current_peer() fail
+    -- Return what the balancer has done: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
     local function run_phase(upstream, request)
         local calls = {}
         local api = {
@@ -67,7 +77,7 @@ describe("balancer", function()
             upstream_status = request.statuses or (request.status or 502) .. " : ",
         }
         if upstream and request.policy then
-            upstream.runtime.policies = true
+            upstream.runtime.policies = true -- without this flag, the balancer does not read $headgate_policy
         end
         local handover = fixture.handover()
         handover.set_upstream("u") -- as if the router had chosen the upstream "u"
@@ -93,6 +103,7 @@ describe("balancer", function()
     end
 
     it("keeps the status of a response whose retry it refuses", function()
+        -- The budget is empty, so the balancer must give up instead of retrying.
         local upstream = build({ peers = { "a:1", "b:1" }, budget = { percent = 0, min = 0 } }, "u")
         for _, status in ipairs({ 403, 404, 429, 500, 502, 503, 504 }) do
             local calls = run_phase(upstream, {
@@ -111,6 +122,7 @@ describe("balancer", function()
         assert.equal("round_robin", upstream.kind)
         assert.is_nil(upstream.affinity)
         assert.equal(0, build({}, "x").count)
+        -- An unknown algorithm is an error. A rebuild can switch to any known algorithm.
         assert.is_nil(build({ algorithm = "magic", peers = {} }, "x"))
         for _, kind in ipairs({ "least_conn", "p2c", "ewma", "random", "chash" }) do
             local rebuilt = build({ algorithm = kind, peers = { "a:1" } }, "x", upstream)
@@ -137,9 +149,10 @@ describe("balancer", function()
 
     it("uses blocked peers when all others were tried, but no full ones", function()
         local upstream = build({ peers = { "a:1", "b:1" } }, "x")
-        upstream.ready.peers[2].blocked = true
+        upstream.ready.peers[2].blocked = true -- b:1, as if it were ejected
         assert.same({ "a:1", "a:1" }, { pick(upstream), pick(upstream) })
         assert.equal("b:1", pick(upstream, { ["a:1"] = true }))
+        -- With a concurrency limit per peer, a blocked peer may be full, so it is not even used as the last resort.
         upstream = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "y")
         upstream.ready.peers[2].blocked = true
         assert.is_nil(pick(upstream, { ["a:1"] = true }))
@@ -148,7 +161,7 @@ describe("balancer", function()
     it("sets a peer, and one more try at a time", function()
         local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
         assert.same({ "a:1", 1 }, outcome(run_phase(three_peers, {})))
-        local tuned = run_phase(three_peers, { policy = "1000,2000,500,1,0" })
+        local tuned = run_phase(three_peers, { policy = "1000,2000,500,1,0" }) -- timeouts of 1 s, 2 s and 0.5 s, and only one try
         assert.same({ "b:1", 0 }, outcome(tuned))
         assert.same({ 1, 2, 0.5 }, tuned.timeouts)
         -- A single peer needs no second try.
@@ -171,49 +184,53 @@ describe("balancer", function()
     end)
 
     it("refuses a retry so that the client gets 502", function()
+        -- The budget pays for one retry per second, so the balancer refuses the second retry.
         local two_peers = build({ peers = { "a:1", "b:1" }, budget = { percent = 1, min = 1 } }, "u")
         local retry = { failed = "failed", addr = "a:1 : " }
         assert.same({ "b:1", 0 }, outcome(run_phase(two_peers, retry)))
-        local refused = run_phase(two_peers, retry)
-        assert.same({ nil, 0, BUSY }, outcome(refused))
-        assert.equal("-", refused.var.headgate_peer)
+        local gave_up = run_phase(two_peers, retry)
+        assert.same({ nil, 0, BUSY }, outcome(gave_up))
+        assert.equal("-", gave_up.var.headgate_peer)
         assert.equal(1, two_peers.runtime.counts.retries)
         assert.equal(1, two_peers.runtime.counts.refused)
-        -- Nothing is promised any more, until the next second.
+        -- Until the next second refills the budget, a new request is promised no retry.
         assert.same({ "a:1", 0 }, outcome(run_phase(two_peers, {})))
         proxy.clock.at = proxy.clock.at + 1
         assert.same({ "b:1", 1 }, outcome(run_phase(two_peers, {})))
     end)
 
     it("does not count refused connections as tries, and tries every peer", function()
+        -- The policy allows two tries, and the budget is empty. Refused connections must count against neither.
         local config = { peers = { "a:1", "b:1", "c:1", "d:1", "e:1" },
             budget = { percent = 1, min = 0 } }
         local five_peers = build(config, "u")
-        local function refused(addr, sent, status)
+        -- Describe a request whose tries at the listed addresses have failed. `sent` lists the bytes that each try has sent.
+        local function failed_tries(addr, sent, status)
             return { failed = "failed", status = status or 502, addr = addr .. " : ",
                 sent = sent .. " : ", policy = "1,1,1,2,0" }
         end
-        assert.same({ "b:1", 1 }, outcome(run_phase(five_peers, refused("a:1", "0"))))
-        assert.same({ "c:1", 1 }, outcome(run_phase(five_peers, refused("a:1, b:1", "0, 0"))))
-        assert.same({ "d:1", 1 }, outcome(run_phase(five_peers, refused("a:1, b:1, c:1", "0, 0, 0"))))
+        assert.same({ "b:1", 1 }, outcome(run_phase(five_peers, failed_tries("a:1", "0"))))
+        assert.same({ "c:1", 1 }, outcome(run_phase(five_peers, failed_tries("a:1, b:1", "0, 0"))))
+        assert.same({ "d:1", 1 }, outcome(run_phase(five_peers, failed_tries("a:1, b:1, c:1", "0, 0, 0"))))
         -- After the last peer, no further try is granted.
         assert.same({ "e:1", 0 },
-            outcome(run_phase(five_peers, refused("a:1, b:1, c:1, d:1", "0, 0, 0, 0"))))
+            outcome(run_phase(five_peers, failed_tries("a:1, b:1, c:1, d:1", "0, 0, 0, 0"))))
         assert.equal(4, five_peers.runtime.counts.retries)
         -- A try that has sent data or timed out needs the retry budget, which is empty.
-        assert.equal(BUSY, run_phase(five_peers, refused("a:1", "120")).exit)
-        assert.equal(BUSY, run_phase(five_peers, refused("a:1", "0", 504)).exit)
-        -- The results are the number of tries that have sent no bytes, and whether the last try is one of them.
+        assert.equal(BUSY, run_phase(five_peers, failed_tries("a:1", "120")).exit)
+        assert.equal(BUSY, run_phase(five_peers, failed_tries("a:1", "0", 504)).exit)
+        -- count_unsent_tries returns how many tries have sent no bytes, and whether the last try is one of them.
         assert.same({ 2, true }, { balancer.count_unsent_tries("0, 120, 0 : ") })
         assert.same({ 1, false }, { balancer.count_unsent_tries("0, 120 : ") })
         assert.same({ 0, false }, { balancer.count_unsent_tries(nil) })
     end)
 
     it("uses the short connect timeout only if another try can follow", function()
-        -- reconnectMs is a short connect timeout, after which the balancer opens a new connection, up to eight times.
+        -- reconnectMs is a short connect timeout. After it, the balancer opens a new connection, up to eight times.
         local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
         local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
+        -- The table maps a route's policy to the connect timeout, in seconds, that the first try must get.
         for policy, connect in pairs({
             ["2000,1,1,3,0"] = 0.5,
             ["2000,1,1,1,0"] = 2, -- only one try is allowed
@@ -223,6 +240,7 @@ describe("balancer", function()
         }) do
             assert.equal(connect, run_phase(one_peer, { policy = policy }).timeouts[1], policy)
         end
+        -- Run the phase for a request whose first n tries have all timed out while connecting to a:1.
         local function after_connect_timeouts(n)
             return run_phase(one_peer, {
                 failed = "failed", status = 504, addr = ("a:1, "):rep(n), sent = ("0, "):rep(n),
@@ -233,7 +251,8 @@ describe("balancer", function()
             call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- The last connection gets the full timeout of 5 s. Another try follows only if its peer is removed in the meantime.
+        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. A tenth try is granted as a precaution, but is made
+        -- only if the peer has been removed in the meantime.
         call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
         assert.equal(BUSY, after_connect_timeouts(9).exit)
@@ -243,8 +262,10 @@ describe("balancer", function()
 
     it("also uses the short connect timeout for the last peer after a connection broke", function()
         local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+        -- The connection to a:1 broke after 90 bytes. b:1 is the last peer, but a further try is granted in case connecting times out.
         local call = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", sent = "90 : " })
         assert.same({ "b:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
+        -- The connection to b:1 broke too, so no further try is granted.
         call = run_phase(two_peers, {
             failed = "failed", addr = "a:1, b:1 : ", sent = "90, 90 : ", statuses = "502, 502 : ",
             connect_time = "0.000, 0.000 : ", header_time = "-, - : ",
@@ -263,7 +284,7 @@ describe("balancer", function()
             end
             return n
         end
-        assert.equal(50, retried("gone:1"))
+        assert.equal(50, retried("gone:1")) -- this address is not a peer of the upstream
         assert.is_true(retried("a:1") < 10)
     end)
 
@@ -272,14 +293,15 @@ describe("balancer", function()
         for _ = 1, 50 do
             run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "80" })
         end
-        -- Those 50 failures have used up the budget, so a new request is promised no retry. A refused connection (nothing sent)
-        -- costs nothing, so its request still gets one.
+        -- Those 50 failures have used up the budget, so a new request is promised no retry. But the retry after a refused connection
+        -- (nothing sent) is free. It does not use up the request's promised retry, so one more try is granted.
         assert.is_nil(run_phase(three_peers, {}).more)
         assert.equal(1, run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
     end)
 
     it("makes no more tries after the total timeout", function()
         local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
+        -- The total timeout is 1500 ms. `times` says how long the first try took.
         local retry = {
             failed = "failed", addr = "a:1 : ", policy = "1,1,1,3,1500", times = "1.499 : -",
         }
@@ -313,20 +335,21 @@ describe("balancer", function()
         call = run_phase(two_peers, { refused = true })
         assert.is_true(call.logged)
         assert.equal("", call.var.headgate_peer)
-        assert.same({ 1, 1 }, { peers.load(a), peers.load(b) })
+        assert.same({ 1, 1 }, { peers.load(a), peers.load(b) }) -- only the first two requests are in flight
     end)
 
     it("grants the extra try for a dropped connection if nginx does not", function()
         local one_peer = build({ peers = { "a:1" } }, "one")
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {})))
         assert.same({ "a:1", 1 }, outcome(run_phase(one_peer, { no_spare = true })))
+        -- Run the phase after a failed try at a:1, with an nginx that grants no extra try.
         local function retry(request)
             request.failed = request.failed or "failed"
             request.addr = request.addr or "a:1 : "
             request.no_spare = true
             return outcome(run_phase(one_peer, request))
         end
-        -- It looks as if the peer had closed a keepalive connection, so the try is repeated.
+        -- The try had a connection, and got no response. That looks like a closed keepalive connection, so the try is repeated.
         local ctx = {}
         assert.same({ "a:1", 1 }, retry({ ctx = ctx, sent = "120 : " }))
         -- The new connection fails too, so the balancer gives up.
@@ -349,8 +372,8 @@ describe("balancer", function()
             no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        assert.same({ "a:1", 1 }, outcome(again)) -- one try allows no other peer
-        -- A time-out with one try allowed ends the request.
+        assert.same({ "a:1", 1 }, outcome(again)) -- the policy allows only one try, so that try is repeated on the same peer
+        -- A timeout is not a closed connection, so it uses up the only try, and ends the request.
         again = run_phase(two_peers, {
             no_spare = true, failed = "failed", status = 504, addr = "a:1 : ",
             policy = "1,1,1,1,1000", sent = "120 : ",
@@ -372,11 +395,11 @@ describe("balancer", function()
             end
             one_peer.runtime.retry = function() return false end -- the budget is used up
             for n = 1, 32 do -- the balancer's limit for dropped keepalive connections
-                assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true }))
+                assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true })) -- grants the extra try only if nginx does not
             end
             assert.is_nil(one_peer.ready.peers[1].ejected_until) -- not ejected
             assert.same({ nil, 0, BUSY }, fail(33, { kept = true }))
-            ctx = {}
+            ctx = {} -- begins a new request
             -- A partial response, a timeout, and a failure of a new connection are not repeated.
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, received = "9 : " }))
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, status = 504 }))
@@ -386,19 +409,20 @@ describe("balancer", function()
 
     it("marks a refused retry after a time-out", function()
         local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
-        local refused = run_phase(two_peers, {
+        local gave_up = run_phase(two_peers, {
             failed = "failed", addr = "a:1 : ", status = 504, times = "2.0 : ",
             policy = "1,1,1,3,1000",
         })
-        assert.same({ BUSY, "t-" }, { refused.exit, refused.var.headgate_peer })
+        assert.same({ BUSY, "t-" }, { gave_up.exit, gave_up.var.headgate_peer })
     end)
 
     it("skips peers at their concurrency limit", function()
         local two_peers = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "u")
+        -- Each peer takes one request at a time, so the third request finds no peer.
         assert.equal("a:1", run_phase(two_peers, {}).peer)
         assert.equal("b:1", run_phase(two_peers, {}).peer)
         assert.is_nil(run_phase(two_peers, {}).peer)
-        -- The failed peer is not tried again, although it has capacity now.
+        -- The first request fails at a:1, which frees that peer. A failed peer is not tried again, and b:1 is full, so the request ends.
         local retry = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "+a:1" })
         assert.equal(BUSY, retry.exit)
         assert.equal("+-", retry.var.headgate_peer)
@@ -426,10 +450,11 @@ describe("balancer", function()
         assert.same({ connect = 1, send = 2, read = 0.5, tries = 4, total = 1.5 },
             balancer.parse_policy("1000,2000,500,4,1500"))
         assert.is_nil(balancer.parse_policy("1000,2000,500,4,0").total)
-        assert.same({ tries = 3 }, balancer.parse_policy("odd"))
+        assert.same({ tries = 3 }, balancer.parse_policy("odd")) -- a malformed policy gives the default
     end)
 
     it("lets an upgraded connection be idle for at least an hour", function()
+        -- The prefix marks the policy of a request that may be upgraded, such as to a WebSocket. Without more text, the defaults apply.
         assert.same({ connect = 5, send = 3600, read = 3600, tries = 3 },
             balancer.parse_policy(balancer.TUNNEL_POLICY_PREFIX))
         assert.same({ connect = 1, send = 3600, read = 7200, tries = 4, total = 1.5 },

@@ -1,6 +1,7 @@
 local fixture = require "spec.support.fixture"
 local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
+-- Create the handler of a sticky cookie. `cookie` holds the cookie's settings, and `var` the request's nginx variables.
 -- The fake clock stands at 1000 s, and dates are formatted as "<seconds>". So an expiry after 3600 s gives "Expires=<4600>".
 local function new_handler(cookie, var)
     local ngx = {
@@ -10,7 +11,7 @@ local function new_handler(cookie, var)
     return sticky_cookie.new(cookie, { ngx = ngx, get = fixture.reader(var) })
 end
 
--- Return the Set-Cookie header for the value "v". `cookie` holds the cookie's settings, and `var` the request's nginx variables.
+-- Return the Set-Cookie header for the value "v". The handler passes that header to nginx in the variable headgate_cookie.
 local function set_cookie_header(cookie, var)
     var = var or {}
     new_handler(cookie, var):send("v")
@@ -60,6 +61,7 @@ describe("sticky cookie", function()
             .. "(KHTML, like Gecko) Version/12.1 Safari/605.1.15"
         local chrome = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_14_6) AppleWebKit/537.36 "
             .. "(KHTML, like Gecko) Chrome/%s Safari/537.36"
+        -- The clients that misread it are iOS 12, Safari on macOS 10.14, Chrome 51 to 66, and UC Browser before 12.13.2.
         for agent, misreads in pairs({
             [ios:format("12_4")] = true, [ios:format("13_1")] = false,
             ["Mozilla/5.0 (iPad; CPU OS 12_2 like Mac OS X) AppleWebKit/605"] = true,
@@ -85,6 +87,7 @@ describe("sticky cookie", function()
             assert.equal("None", attribute("None", nil))
             assert.equal("Lax", attribute("Lax", true))
         end
+        -- A request without a User-Agent gets the attribute.
         assert.is_truthy(set_cookie_header({ sameSite = "None", conditionalNone = true }):find("SameSite=None"))
     end)
 

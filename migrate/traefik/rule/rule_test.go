@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// describe formats a match as "HOST PATH METHOD CONDITIONS CLIENT-IPS", leaving out empty parts. "=" marks an exact value, "~" marks a
-// regular expression, and a bare path is a prefix. The word "vague" means that the match omits a matcher which Gateway API cannot
-// express.
+// describe formats a match as "HOST PATH METHOD CONDITIONS CLIENT-IPS", and leaves out empty parts. "=" marks an exact value, "~" marks a
+// regular expression, and a bare path is a prefix. The allowed client IP comes before the denied ones. The word "vague" means that Gateway
+// API cannot express one of the rule's matchers, so the match omits it, and matches more requests than the rule does.
 func describe(m Match) string {
 	kind, path := m.Path.ToGatewayAPI()
 	markers := map[Kind]string{Exact: "=", Pattern: "~"}
@@ -92,7 +92,8 @@ func TestParseRejectsInvalidRules(t *testing.T) {
 	}
 }
 
-// matchesInGatewayAPI reports whether m matches a request after conversion to Gateway API, where prefixes and wildcards can be wider.
+// matchesInGatewayAPI reports whether m matches a request after conversion to Gateway API. The conversion can make a match wider. For
+// example, Traefik's prefix /a/ becomes the prefix /a, which also matches the path /a.
 func matchesInGatewayAPI(m, request Match) bool {
 	if kind, text := m.Path.ToGatewayAPI(); kind == SegmentPrefix {
 		m.Path = NewPath(SegmentPrefix, text)
@@ -101,12 +102,13 @@ func matchesInGatewayAPI(m, request Match) bool {
 	return m.Covers(request)
 }
 
-// For each seed, the test generates five random rules in descending priority. Traefik sends a request to the first rule that matches,
-// and Gateway API sends it to the most specific match. After Order, both must choose the same rule for every sample request.
-// Order achieves that by narrowing, adding and dropping matches. A request is represented as a Match with an exact path.
+// Traefik sends a request to the first rule that matches, and Gateway API sends it to the most specific match. The function Order narrows,
+// adds and drops matches, so that both choose the same rule. For each seed, the test generates five random rules in descending priority,
+// and checks that for many requests. A request is represented as a Match with an exact path, so m.Covers(request) means that m matches the
+// request.
 func TestOrderKeepsPriorities(t *testing.T) {
-	// A rule takes one matcher from each list: a host, a path and a further condition. Host('*') matches everything.
-	// Repeating a matcher makes it more likely.
+	// A rule takes one matcher from each list: a host, a path and a further condition. Host('*') matches everything, so in the third list it
+	// stands for "no further condition". A matcher that is listed several times is chosen more often.
 	matcherChoices := [][]string{
 		{"Host('*')", "Host('a.x.test')", "Host('a.x.test')", "Host('*.x.test')", "Host('b.x.test')"},
 		{
@@ -144,7 +146,7 @@ func TestOrderKeepsPriorities(t *testing.T) {
 		for _, request := range requests {
 			traefikChoice := slices.IndexFunc(claims, func(c Claim[string]) bool { return c.Covers(request) })
 			if traefikChoice < 0 {
-				continue
+				continue // no Traefik rule matches this request
 			}
 			candidates := slices.DeleteFunc(slices.Clone(ordered), func(c Claim[string]) bool { return !matchesInGatewayAPI(c.Match, request) })
 			if len(candidates) == 0 {

@@ -51,8 +51,9 @@ func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// The load balancer's health check requests /readyz from a Kubernetes API server. It may send credentials only to a verified API
-// server of the cluster, and falls back to an anonymous request otherwise, or if they are rejected.
+// The load balancer's health check requests /readyz from a Kubernetes API server. It may send credentials only to a server whose
+// certificate proves that it is an API server of this cluster. Any other server gets an anonymous request. So does a server that has
+// rejected the credentials.
 //
 // A 401 or 403 counts as healthy, because it says nothing about readiness. The exception is a server that rejects credentials that
 // another server has accepted: that server is still starting.

@@ -38,8 +38,8 @@ func describe(h reach.Host) string {
 	return strings.ReplaceAll(text, "invalid IP", "-")
 }
 
-// The Watcher must follow changes in a network namespace. It omits virtual IPs (vips) and networks that only they provide, headgate's
-// own routes (proto 171), and routes in other tables.
+// The Watcher must follow the addresses and routes of a network namespace. It must omit the virtual IPs (vips), and any network in which
+// the host has only a virtual IP. It must also omit headgate's own routes, which have the protocol 171, and routes in other tables.
 func TestWatcher(t *testing.T) {
 	lan, host := netns.NewLAN(t), netns.New(t)
 	lan.Join(t, host, "eth0")

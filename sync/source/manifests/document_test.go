@@ -11,8 +11,9 @@ import (
 func utf16LE(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 
 // Whatever the encoding, line endings or separators, every document of a file must either be read or cause a fault. In the expected
-// strings, "@f:18" means that the object starts at line 18 of the file "f". ingress returns a manifest of 16 lines, and the constant
-// service is the manifest of the Service "web". NEL, LS and PS are Unicode's other line breaks, and BOM is the byte order mark.
+// strings, "@f:18" means that the object starts at line 18 of the file "f". ingress returns a manifest of 16 lines, and serviceManifest is
+// the manifest of the Service "web". NEL, LS and PS are Unicode's other line breaks, BOM is the byte order mark, and a marker is the line
+// "---".
 func TestNoDocumentIsDropped(t *testing.T) {
 	a, b := ingress("a", "a.test"), ingress("b", "b.test")
 	both := a + "---\n" + b
@@ -36,11 +37,12 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	secret := func(name string) string {
 		return `{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "` + name + `"}}`
 	}
+	// JSON objects may be separated by a BOM, a CR or "...". A %YAML directive may follow a document that has no end marker.
 	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1",
 		"Secret default/b @f:1", "Secret default/c @f:2")
 	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
 	expectSnapshot(t, snapshotOf(t, serviceManifest+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
-	// Each of these files is invalid, and must yield exactly one fault.
+	// Each of these files is invalid, and must yield exactly one fault. The map goes from the content to a part of that fault.
 	for text, want := range map[string]string{
 		"# two\n" + secret("a") + "\n" + secret("b"):                        "write --- between documents",
 		"  " + strings.ReplaceAll(serviceManifest, "\n", "\n  ") + "\n" + a: "write --- between documents",
@@ -57,8 +59,8 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	}
 }
 
-// Error messages must never leak the values of a Secret. In these invalid manifests, S stands for the password "hunter2", § for a
-// secret character, and 737373 is a numeric secret.
+// Error messages must never leak the values of a Secret. The invalid manifests below have three kinds of secret values. S stands for the
+// password "hunter2", § stands for the single secret character "^", and 737373 is a numeric secret.
 func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
 	var texts []string
@@ -94,8 +96,10 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 		"fault f:5: this is not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes")
 }
 
-// The size limits must apply to the expanded YAML, and must reject it without allocating that much memory.
+// YAML aliases can make a small file expand to a huge document. The size limits must apply to the expanded size, and the parser must reject
+// such a document without allocating that much memory.
 func TestSizeLimitsApplyToExpandedAliases(t *testing.T) {
+	// configMap returns a ConfigMap with one value of size bytes, and the given number of aliases that repeat the value.
 	configMap := func(size, aliases int) string {
 		text := "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: &a " + strings.Repeat("x", size) + "\n"
 		for i := range aliases {
@@ -120,7 +124,7 @@ func TestSizeLimitsApplyToExpandedAliases(t *testing.T) {
 			t.Errorf("%s: %d KiB of input took %d MiB", c.name, len(c.text)>>10, used>>20)
 		}
 	}
-	// Each of these seven documents expands to about 2.5 MiB. The last one exceeds the limit for the whole file.
+	// Each of these seven documents expands to about 2.5 MiB. With the last one, the file exceeds its limit of 16 MiB.
 	text := []byte(strings.Repeat(configMap(100<<10, 25), 7))
 	reader, refused := newYAMLReader(text), 0
 	for _, p := range splitDocuments(text) {

@@ -12,8 +12,9 @@ import (
 // These tests write manifests into a temporary folder and scan it synchronously. Snapshots are compared as text, with a line for each
 // object, such as "Service default/web @a.yaml:1", and a line for each fault or warning.
 //
-// The constant service is the manifest of that Service. ingress(name, host) returns a manifest of 16 lines, so a second document in the
-// same file starts at line 18. env.scan returns the current snapshot, and env.changed consumes the source's change signal.
+// serviceManifest is the manifest of that Service. ingress(name, host) returns a manifest of 16 lines, so a second document in the same
+// file starts at line 18, after the separator. env.scan scans the folder and returns the current snapshot. env.changed reports whether the
+// source has signalled a change since the previous call.
 
 func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	env := newTestEnv(t, Config{})
@@ -26,6 +27,7 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 		t.Error("the first scan must signal a change")
 	}
 	first := env.scan()
+	// As long as the objects are the same, the source must return the very same snapshot.
 	env.write("a.yaml", serviceManifest)
 	next := env.scan()
 	if next != first || env.changed() {
@@ -48,6 +50,7 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 
 // The same Ingress is defined four times. The order of the folders decides first, then the file name, and then the position in the file.
 func TestFirstDefinitionOfAnObjectWins(t *testing.T) {
+	// "second" is created first, so its path sorts before that of "first". Only the order in Config.Folders may count.
 	second := t.TempDir()
 	first := t.TempDir()
 	env := newTestEnv(t, Config{Folders: []string{first, second}})
@@ -85,7 +88,8 @@ func TestHealth(t *testing.T) {
 		t.Errorf("before the first scan: %+v", h)
 	}
 	missingReason := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
-	// scanAndExpect scans once, checks the resulting Health and the new log lines, and advances the clock by a minute.
+	// scanAndExpect scans once, and then advances the clock by a minute. healthy, since and reason are the expected fields of Health. lines
+	// has a part of each log line that the scan must write. step names the scan in failure messages.
 	scanAndExpect := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
 		t.Helper()
 		log.Reset()
@@ -179,6 +183,7 @@ func TestVanishedFolderKeepsItsObjects(t *testing.T) {
 	expectSnapshot(t, env.scan(), "Service default/web @a.yaml:1")
 }
 
+// A file or a document that exceeds its size limit is reported as a fault.
 func TestLimits(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	big, err := os.Create(filepath.Join(env.folder, "big.yaml"))
@@ -202,6 +207,7 @@ func TestLimits(t *testing.T) {
 		"fault long.yaml:1: the document is larger than 3 MiB: no API server would take it")
 }
 
+// Read returns one snapshot without watching the folders. Its second argument is the current time; noon is an arbitrary fixed time.
 func TestReadOnce(t *testing.T) {
 	folder := t.TempDir()
 	if err := os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(serviceManifest), 0o600); err != nil {

@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A foreign policy belongs to another product, here Envoy Gateway. headgate does not enforce it, so it must make the targeted route
-// fail closed. No typo in the manifest may hide the policy or its target.
-// Each edit replaces its first string with its second. The first edit changes nothing.
+// A foreign policy belongs to another product, here Envoy Gateway. headgate does not enforce such a policy, so the route that the policy
+// targets must fail closed. No typo in the manifest may hide the policy or its target. Each edit replaces the text from with the text to.
+// The first edit changes nothing.
 func TestAForeignPolicyWithAMistakeStillRestricts(t *testing.T) {
 	const policy = `apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: SecurityPolicy

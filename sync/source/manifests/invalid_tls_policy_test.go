@@ -35,7 +35,7 @@ func targetsOf(s *snapshot.Snapshot) string {
 }
 
 // An invalid BackendTLSPolicy must not simply be ignored, because its Services would then get plain text. Any target that can still be
-// recognized must fail closed.
+// recognized must fail closed. Each case maps a policy with one mistake to the expected result of targetsOf.
 func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 	for text, want := range map[string]string{
 		editedPolicy("hostname", "hostName"):                          "app!",
@@ -56,7 +56,7 @@ func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 		editedPolicy("name: app}", "nam: app}"):                      "",
 		editedPolicy("Service", "ConfigMap", "hostname", "hostName"): "",
 		editedPolicy("BackendTLSPolicy", "HTTPRoute"):                "",
-		// A valid policy of the same name takes precedence.
+		// If the file also has a valid policy of the same name, the valid policy is used.
 		editedPolicy("hostname", "hostName") + "\n" + goodPolicy + "\n": "app",
 	} {
 		if s := snapshotOf(t, text); targetsOf(s) != want || len(s.Faults) == 0 {
@@ -72,10 +72,10 @@ func TestInvalidBackendTLSPolicyStaysClosedAcrossRestarts(t *testing.T) {
 	misspelt := editedPolicy("hostname", "hostName")
 	for i, step := range []struct{ content, want string }{
 		{misspelt, "app!"},
-		{editedPolicy("name: app}", "nam: app}"), "app!"},
+		{editedPolicy("name: app}", "nam: app}"), "app!"}, // the target cannot be recognized, so the previous target stays closed
 		{"a: [", "app!"}, // invalid YAML
 		{goodPolicy, "app"},
-		{misspelt, "app"},
+		{misspelt, "app"},     // the last good version stays in use
 		{serviceManifest, ""}, // the file has only an unrelated Service, so the policy is removed
 		{misspelt, "app!"},
 		{serviceManifest, ""},

@@ -21,7 +21,7 @@ func kindNames() string {
 }
 
 // None of these manifests may yield an object. want is a part of the expected error, or "" if the manifest must be skipped silently.
-// Calico's BlockAffinity assigns a block of pod addresses to a node. If it is deleted or pending, it is not in use, but it is no error.
+// Calico's BlockAffinity assigns a block of pod addresses to a node. A deleted or pending block is not in use, so it is skipped silently.
 func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`, `spec.podCIDRs[0]: "10.244.1.0" is not a network`},

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them.
-// In the expected lines, "@f.yaml:18" is the place where the served version was defined. ingress(name, host) returns a manifest of
-// 16 lines. env.scan reads the folder, and returns a snapshot with its objects and its faults (errors).
+// Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them. env.scan
+// reads the folder, and returns a snapshot with its objects and its faults (errors). In the expected lines, "@f.yaml:18" is the place where
+// the served version was defined. ingress(name, host) returns a manifest of 16 lines, so the second starts at line 18.
 func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
@@ -26,7 +26,8 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	if s.Ingresses[0] != a || s.Ingresses[1] != env.scan().Ingresses[1] {
 		t.Error("unchanged objects must keep their pointers")
 	}
-	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
+	// The served object is a copy of the last good version. Its field Draft holds the invalid edit, so that headgate can fail closed if that
+	// edit was meant to add access control.
 	b := s.Ingresses[1]
 	if b.Draft == nil || b.OnlyDraft() { // OnlyDraft means that there is no good version.
 		t.Fatalf("want the last good version with a draft, got %+v", b.Meta)
@@ -44,6 +45,7 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	expectSnapshot(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:1: this is not YAML: did not find expected node content; the objects the file last held are still served")
 
+	// The edited document has no name, so it might be b. That is why b stays.
 	env.write("f.yaml", strings.Replace(good, "name: b", "nam: b", 1))
 	expectSnapshot(t, env.scan(), "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:21 Ingress default/: metadata.nam: there is no such field: correct its spelling (capitals count) or remove it",
@@ -70,7 +72,7 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
 	list := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n  spec: {defaultBackend: {service: {name: " +
 		"web, port: {number: 80}}}}\n"
-	var before []string
+	var previousSnapshot []string
 	for _, step := range []struct {
 		content string
 		want    []string
@@ -102,15 +104,16 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	} {
 		t.Run("", func(t *testing.T) {
 			awaitSnapshot := startSource(t, config)
-			awaitSnapshot(before...)
+			awaitSnapshot(previousSnapshot...)
 			replaceAtomically(t, path, step.content)
 			awaitSnapshot(step.want...)
-			before = step.want
+			previousSnapshot = step.want
 		})
 	}
 }
 
-// One edit deletes an Ingress and breaks the kind or apiVersion of another. Only the broken one may keep its last good version.
+// One edit deletes the Ingress "deleted", and breaks the kind or apiVersion of the Ingress "edited". Only "edited" may keep its last good
+// version.
 func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 	for right, wrong := range map[string]string{"k8s.io/v1": "k8s.io/v2", "kind: Ingress": "kind: ingress", "kind: ": "knd: "} {
 		env := newTestEnv(t, Config{})

@@ -11,9 +11,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Each case has a name, the content of a file named "f", and the expected snapshot. "Service default/web @f:3" is an object that
-// starts at line 3, and "fault f:2: ..." is an error in line 2. An Ingress is listed with its host, or with "-" if it has none.
-// Two fixtures are used: service is a 5-line manifest of the Service "web", and ingress(name, host) returns a manifest of 16 lines.
+// Each case has a name, the content of a file named "f", and the expected snapshot. "Service default/web @f:3" is an object that starts at
+// line 3, and "fault f:2: ..." is an error in line 2. An Ingress is listed with its host, or with "-" if it has none. serviceManifest is a
+// 5-line manifest of the Service "web", and ingress(name, host) returns a manifest of 16 lines. A "marker" is the line "---" between YAML
+// documents.
 func TestParse(t *testing.T) {
 	for _, c := range []struct {
 		name, in string
@@ -36,6 +37,7 @@ func TestParse(t *testing.T) {
 			[]string{"Secret default/a @f:1"},
 		},
 		{
+			// The file has two JSON objects. The name of the second is half a surrogate pair, which decodes to U+FFFD.
 			"JSON",
 			"\n{\"apiVersion\":\"v1\",\"kind\":\"Service\",\"metadata\":{\"name\":\"web\"},\n\t\"spec\":{\"ports\":[{\"port\":80}]}}\n" +
 				"{\"apiVersion\":\"v1\",\"kind\":\"Secret\",\"metadata\":{\"name\":\"\\ud83d\"}}", []string{
@@ -286,7 +288,8 @@ spec: {controller: headgate.io/ingress}
 	}
 }
 
-// A syntax error must be reported as a JSON or a YAML error, depending on which format the file was probably meant to have.
+// A syntax error must be reported as a JSON or a YAML error, depending on which format the file was probably meant to have. Each case has
+// the file's name, its content, and the start of the expected fault.
 func TestSyntaxErrorNamesTheIntendedFormat(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
 		{"a.json", "{\"a\": 1,\n b: [}", "a.json:2: this is not JSON"},
@@ -334,7 +337,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// A draft is what can be read of an invalid object. Its text is saved for a restart, unless the object is an item of an invalid list.
+// A draft is what can be read of an invalid object. The source saves the text of a draft for a restart, unless the object is an item of an
+// invalid list. Discarding the texts of such a list's items must not affect the drafts that precede the list in the file.
 func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
 	const (
 		invalidIngress = `{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": {"rules": 1}}`

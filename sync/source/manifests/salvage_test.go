@@ -25,8 +25,9 @@ spec:
             pathType: Prefix
 `
 
-// A document with a syntax error is salvaged, that is, repaired heuristically, so that the access control in it can fail closed.
-// Each case replaces old with typo, and puts the result between two valid documents. The repair must restore the original JSON.
+// The parser "salvages" a document with a syntax error: it guesses a repair, so that the daemon learns which paths the document was meant
+// to protect, and can fail closed there. Each case replaces old with typo in ingressWithAuth, and puts the result between two valid
+// documents. The repaired document must convert to the same JSON as the original.
 func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 	clean, err := parseDocuments("f", []byte(ingressWithAuth))
 	if err != nil {

@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines, such
-// as "Ingress default/a one.test @a.yaml:1". Without arguments, that function waits for an empty snapshot.
-// That line gives the object, its host, and its file and line. Most tests set RescanInterval to an hour, so that only inotify can
-// reveal a change.
+// startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines. For
+// example, the line "Ingress default/a one.test @a.yaml:1" gives an object, its host, and its file and line. Without arguments, the
+// function waits for an empty snapshot.
+//
+// Most tests set RescanInterval to an hour, so that only inotify can reveal a change.
 func startSource(t *testing.T, config Config) func(want ...string) {
 	t.Helper()
 	source, err := New(config)
@@ -58,7 +59,7 @@ func replaceAtomically(t *testing.T, path, content string) {
 }
 
 func TestRunSeesEdits(t *testing.T) {
-	folder := filepath.Join(t.TempDir(), "conf", "manifests")
+	folder := filepath.Join(t.TempDir(), "conf", "manifests") // is created only after the source has started
 	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), RescanInterval: time.Hour})
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		t.Fatal(err)

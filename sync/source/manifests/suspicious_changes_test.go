@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Some changes suggest that objects vanished by accident: an emptied file, or a missing, replaced or empty folder. Health must report
-// these in LastFault and FaultReason, so that a mass deletion can be held back. Ordinary edits must not be reported.
+// Some changes suggest that objects have vanished by accident: an emptied file, or a missing, replaced or empty folder. The source's Health
+// must report the time of such a change in LastFault, and its cause in FaultReason. The loss guard uses them to hold back a mass deletion.
+// Ordinary edits must not be reported.
 func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "site")
 	must := func(err error) {
@@ -31,7 +32,7 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 		env.now = env.now.Add(time.Minute)
 		env.source.scan(env.now)
 		h := env.source.Health()
-		if !h.Listed.Equal(env.now) {
+		if !h.Listed.Equal(env.now) { // Listed is the time of the last scan
 			t.Errorf("%s: listed at %v, scanned at %v", step, h.Listed, env.now)
 		}
 		reported := h.LastFault.Equal(env.now)

@@ -9,8 +9,9 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// newWatchedEnv returns a test environment whose folder is watched with inotify. checkWriter replaces the kernel's file lease, by
-// which the source finds out whether a file is open for writing.
+// newWatchedEnv returns a source whose manifest folder is watched with inotify. Its method scan reads the folder once, and returns the
+// snapshot. The source normally takes a file lease from the kernel (writerByLease) to find out whether a file is open for writing. Here it
+// calls checkWriter instead.
 func newWatchedEnv(t *testing.T, config Config, checkWriter func(*os.File) writerState) *testEnv {
 	t.Helper()
 	env := newTestEnv(t, config)
@@ -47,8 +48,8 @@ func (e *testEnv) must(err error) {
 	}
 }
 
-// The tests describe a snapshot with one line per object or fault. For example, servedB is the Ingress default/b for the host b.test,
-// which starts at line 18 of site.yaml.
+// The tests describe a snapshot with one line per object or fault. For example, servedB is the Ingress default/b for the host b.test. It
+// starts at line 18 of site.yaml, because the Ingress a and the separator "---" take 17 lines.
 const (
 	servedA, servedB = "Ingress default/a a.test @site.yaml:1", "Ingress default/b b.test @site.yaml:18"
 	stillOpenFault   = "fault site.yaml: the file is not read while a program has it open for writing: let the program finish, or end it; " +
@@ -80,16 +81,18 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	env.write("site.yaml", ingress("a", "a.test"))
-	// The source runs in the background, and only inotify can reveal a change. wait blocks until the snapshot has exactly the given lines.
-	wait := startSource(t, Config{Folders: []string{env.folder}, RescanInterval: time.Hour})
-	wait(servedA)
-	_, finish := env.openForWriting("site.yaml")
-	env.write("other.yaml", serviceManifest)
-	wait(servedA, "Service default/web @other.yaml:1")
+	// The source runs in the background. It rescans only once an hour, so only inotify can reveal a change. waitForSnapshot blocks until the
+	// snapshot has exactly the given lines.
+	waitForSnapshot := startSource(t, Config{Folders: []string{env.folder}, RescanInterval: time.Hour})
+	waitForSnapshot(servedA)
+	_, finish := env.openForWriting("site.yaml") // empties the file, and leaves it open
+	env.write("other.yaml", serviceManifest)     // once this Service appears, the source has scanned the folder with the emptied file
+	waitForSnapshot(servedA, "Service default/web @other.yaml:1")
 	finish()
-	wait("Service default/web @other.yaml:1")
+	waitForSnapshot("Service default/web @other.yaml:1")
+	// os.Truncate empties a file without opening it, so there is no writer to wait for.
 	env.must(os.Truncate(filepath.Join(env.folder, "other.yaml"), 0))
-	wait()
+	waitForSnapshot()
 }
 
 func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
@@ -100,19 +103,20 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 	restartMidWrite := func(t *testing.T, checkWriter func(*os.File) writerState, written string) (env *testEnv, finish func()) {
 		t.Helper()
 		config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}
-		before := newTestEnv(t, config)
-		before.folder = config.Folders[0]
+		firstRun := newTestEnv(t, config)
+		firstRun.folder = config.Folders[0]
 		// The first source does not run, so the test itself makes it save the last good version of the file in the state folder.
-		before.source.lastGoodStore.enableWrites(before.source.log)
-		before.write("site.yaml", ingress("a", "a.test")+"---\n"+ingress("b", "b.test"))
-		before.scan()
-		before.source.lastGoodStore.save(before.source.folders)
-		write, finish := before.openForWriting("site.yaml")
+		firstRun.source.lastGoodStore.enableWrites(firstRun.source.log)
+		firstRun.write("site.yaml", ingress("a", "a.test")+"---\n"+ingress("b", "b.test"))
+		firstRun.scan()
+		firstRun.source.lastGoodStore.save(firstRun.source.folders)
+		write, finish := firstRun.openForWriting("site.yaml")
 		write(written)
 		env = newWatchedEnv(t, config, checkWriter)
 		env.now = time.Now()
 		return env, finish
 	}
+	// The fake lease reports a writer, so the new source serves the last good version until the file is closed.
 	t.Run("the kernel names the writer", func(t *testing.T) {
 		env, finish := restartMidWrite(t, func(*os.File) writerState { return activeWriter }, ingress("a", "new.test"))
 		expectSnapshot(t, env.scan(), servedA, servedB)

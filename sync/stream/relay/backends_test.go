@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// New TCP connections are split among the backends by weight, regardless of how many peers (endpoints) each has. Backends without
-// peers keep their share, here 3 of 10, and those connections are closed. Each test pod sends its name first.
+// New TCP connections are split among the backends by weight, regardless of how many peers (endpoints) each backend has. The two backends
+// without peers keep their share, here 3 of 10, and the relay closes those connections. Each test pod sends its name first.
 //
 // startRelay starts the TCP and UDP proxy with a connection limit, and env.load configures its streams. sendAndExpect(conn, "1", "a1")
 // sends "1", and expects the reply "a1": the name of the pod, followed by the echo.
@@ -45,10 +45,11 @@ func TestBackendsShareByWeight(t *testing.T) {
 	env.sendAndExpect(first, "4", "b4")
 }
 
-// With session affinity, both connections of a client go to the same backend ("aa" or "bb"), and clients are split about 3:1.
+// With session affinity, both connections of a client go to the same backend, and the clients are split about 3:1. The test joins the names
+// of the two chosen backends, so only "aa" and "bb" may occur.
 func TestAffinityKeepsTheBackend(t *testing.T) {
 	var s trafficSplit
-	const maxStickyClients = 0
+	const maxStickyClients = 0 // the backend is chosen by a hash of the client IP, so no client needs to be remembered
 	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, maxStickyClients)
 	got := map[model.UpstreamID]int{}
 	for i := range 1000 {

@@ -45,7 +45,7 @@ func TestWeightsAndFailures(t *testing.T) {
 }
 
 // With session affinity, two hosts choose the same peer for a client, and a client keeps its peer until the affinity expires. The last
-// argument of update is the maximum number of clients to remember.
+// argument of update is the maximum number of clients to remember. otherHost remembers only 10, and must still agree on all 600.
 func TestAffinity(t *testing.T) {
 	var thisHost, otherHost balancer
 	now := time.Now()
@@ -67,8 +67,9 @@ func TestAffinity(t *testing.T) {
 	}
 }
 
-// The relay's table holds only the best available peers: healthy peers, else draining peers, else peers that are down. Each round
-// drops the best remaining peer. The two streams have the same key, so the table holds only one of them.
+// The relay's table holds only the best available peers. It has the healthy peers if there are any. Otherwise it has the draining peers,
+// and as a last resort the peers that are down. Each round of the loop leaves out the best remaining peer. The model's two streams have the
+// same key, so the table must hold only one of them.
 func TestTableHasTheBestPeers(t *testing.T) {
 	peers := []model.Peer{
 		{Address: numberedAddr(0), Weight: 1}, {Address: numberedAddr(1), Weight: 1, Draining: true},

@@ -21,8 +21,8 @@ const (
 func twoClusterBackend(green model.ClusterShare, affinity time.Duration) Backend {
 	green.Name = "green"
 	shares := []model.ClusterShare{{Name: "blue", Weight: 100 - green.Weight}, green}
-	u := &model.Upstream{ID: "u", ClientIP: affinity, Clusters: &model.Clusters{Shares: shares}}
-	const blueIndex, greenIndex = 0, 1 // positions in shares
+	u := &model.Upstream{ID: "u", ClientIP: affinity, Clusters: &model.Clusters{Shares: shares}} // ClientIP is the affinity's timeout
+	const blueIndex, greenIndex = 0, 1                                                           // positions in shares
 	for i, cluster := range []uint8{blueIndex, blueIndex, blueIndex, greenIndex} {
 		u.Peers = append(u.Peers, model.Peer{Address: numberedAddr(i), Weight: 1, Cluster: cluster})
 	}
@@ -47,8 +47,8 @@ func TestClustersShareConnections(t *testing.T) {
 	}
 }
 
-// The table maps green's share to the index of the attempt that should reach green. -1 means never: a cluster with weight 0 gets
-// retries only if it is a standby.
+// The client tries one peer after the other, as if all of them failed. The table maps green's share to the index of the attempt that should
+// reach green's peer. -1 means never: a cluster with weight 0 gets retries only if it is a standby.
 func TestRetriesReachAnotherCluster(t *testing.T) {
 	for green, wantAttempt := range map[model.ClusterShare]int{
 		{Weight: 1}:     1, // the first retry switches to the other cluster
@@ -78,11 +78,13 @@ func TestAffinitySurvivesAWeightChange(t *testing.T) {
 	var b balancer
 	const maxStickyClients = 1000 // enough for all 600 clients
 	now := time.Now()
+	// At first, the backend has only the three blue peers.
 	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numberedAddr(0), numberedAddr(1), numberedAddr(2))}, maxStickyClients)
 	// pickFor600Clients returns the peer of each client, and the number of clients of each peer.
 	before, _ := pickFor600Clients(&b, now)
 	b.update(twoClusterBackend(model.ClusterShare{Weight: 100}, time.Hour), maxStickyClients)
-	// The balancer must also still list the blue peers, or else their UDP sessions would be ended.
+	// The clients must keep their peers. The balancer must also keep listing the blue peers, because the relay ends the UDP sessions of a peer
+	// that is not listed.
 	if after, _ := pickFor600Clients(&b, now); !slices.Equal(before, after) || !b.has(numberedAddr(0)) {
 		t.Error("a shift has moved bound clients, or would end UDP sessions")
 	}

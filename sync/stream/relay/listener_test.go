@@ -12,9 +12,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// A stream is a TCP or UDP port that the relay forwards to backends (its peers).
-// Several streams listen on port 53. A stream with a specific address takes precedence over the wildcard address, and may use an
-// address that this host does not have. UDP replies must come from the address that the client sent to.
+// A stream is a TCP or UDP port that the relay forwards to backends (its peers). In this test, several streams listen on port 53. A stream
+// with a specific address must take precedence over the stream with the wildcard address. A stream must also be able to listen on an
+// address that this host does not have, such as 192.0.2.1. UDP replies must come from the address that the client sent to.
 func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 	env, namespace := testEnv{T: t}, netns.New(t)
 	var table Table
@@ -46,8 +46,8 @@ func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 		return err
 	}))
 	env.echoDatagrams(pod, "pod ") // sends each datagram back with this prefix
-	// The pod listens only on UDP, so the TCP connections are counted and then closed, which the empty reply stands for.
-	// The three addresses must reach the streams on 0.0.0.0, 127.0.0.3 and [::].
+	// The three addresses must reach the streams on 0.0.0.0, 127.0.0.3 and [::]. The pod listens only on UDP, so the relay counts each TCP
+	// connection and then closes it. For sendAndExpect, an empty want means that the connection must be closed.
 	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
 		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
 			var c client

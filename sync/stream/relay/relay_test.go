@@ -94,15 +94,15 @@ func TestChangesKeepConnections(t *testing.T) {
 	env.sendAndExpect(env.dial(s), "", "b\n")
 	s.Peers = nil
 	env.load(s)
-	env.sendAndExpect(env.dial(s), "", "")
-	env.load()
+	env.sendAndExpect(env.dial(s), "", "") // a new connection is closed, because there are no peers
+	env.load()                             // removes the stream
 	env.sendAndExpect(env.dial(s), "", "")
 	for _, c := range old {
 		env.sendAndExpect(c, "still", "still")
 	}
 }
 
-// The first peer is dead. Only the stream with Retry reaches the second peer, and its access log line lists both.
+// The first peer is dead. Only the stream with Retry goes on to the second peer. Its line in the access log must list both peers.
 func TestRetryAndAccessLog(t *testing.T) {
 	env := startRelay(t, 100)
 	dead, alive := env.unusedAddr(model.TCP), env.startPod("a")
@@ -132,7 +132,8 @@ func TestProxyProtocol(t *testing.T) {
 	from := netip.MustParseAddrPort(c.LocalAddr().String())
 	env.sendAndExpect(c, "", fmt.Sprintf("a\nPROXY TCP4 %s %s %d %d\r\n", from.Addr(), s.Address.Addr(), from.Port(), s.Address.Port()))
 
-	// Each incoming version, written in two pieces, is converted to each outgoing version (0 means no header).
+	// With AcceptProxy, the client sends a header too, here in two pieces. The relay must convert both incoming versions to each outgoing
+	// version. The index of the outer loop is the outgoing version, where 0 means no header.
 	s.AcceptProxy = true
 	for version, want := range []string{"", headerV1, headerV2} {
 		s.SendProxy = uint8(version)
@@ -143,7 +144,7 @@ func TestProxyProtocol(t *testing.T) {
 			env.sendAndExpect(c, header[9:]+"data", "a\n"+want+"data")
 		}
 	}
-	env.sendAndExpect(env.dial(s), "GET / HTTP/1.1\r\n", "")
+	env.sendAndExpect(env.dial(s), "GET / HTTP/1.1\r\n", "") // a connection without the header is closed
 }
 
 // Source ranges are checked against the real client IP, not the IP in the PROXY header. An empty list denies everyone.
@@ -243,7 +244,7 @@ func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	env.sendAndExpect(c, "4", "pod4")
 }
 
-// A UDP session skips a dead peer, and then stays with its peer until that is removed. The test also covers PROXY headers and source
+// A UDP session skips a dead peer, and then stays with its peer until that peer is removed. The test also covers PROXY headers and source
 // ranges.
 func TestUDP(t *testing.T) {
 	env := startRelay(t, 100)
@@ -265,10 +266,11 @@ func TestUDP(t *testing.T) {
 	env.load(s)
 	header := strings.Replace(headerV2, "\x21\x11", "\x21\x12", 1) // changes the transport from TCP to UDP
 	env.sendAndExpect(env.dial(s), header+"4", "b"+header+"4")
-	s.Sources = []netip.Prefix{}
+	s.Sources = []netip.Prefix{} // an empty list of allowed sources denies every client
 	env.load(s)
 	_, _ = io.WriteString(c, "5")
-	// Datagrams "1", "3" and "4" each began a session, four one-byte datagrams were forwarded, and "5" was denied.
+	// Three sessions began: with "1", with "3" after the peer's removal, and with "4" from a new client. The four datagrams "1" to "4" had one
+	// byte each, and "5" was denied.
 	env.waitForStatus("counters", func(got []StreamStatus) bool {
 		return got[0].Denied == 1 && got[0].Connections == 3 && got[0].BytesIn == 4
 	})

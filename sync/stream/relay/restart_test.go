@@ -52,10 +52,10 @@ func TestARestartKeepsConnections(t *testing.T) {
 	env.sendAndExpect(connection, "again", "again")
 	env.waitForStatus("the socket is back, and the counters go on", func(got []StreamStatus) bool {
 		tcpStatus, udpStatus := got[0], got[1]
-		return tcpStatus.Active == 2 && udpStatus.Connections == 1
+		return tcpStatus.Active == 2 && udpStatus.Connections == 1 // connection and dialedWhileStopped are open, and so is the UDP session
 	})
 
-	// While the relay is stopped, the daemon changes the stored table (the relay's configuration). During the next stop it deletes the table.
+	// While the relay is stopped, the daemon changes the table file, which holds the relay's configuration. New connections must go to pod b.
 	stop()
 	config.TableFile = filepath.Join(env.dir, "streams.json")
 	tcp.Peers = peersAt(env.startPod("b"))
@@ -63,6 +63,7 @@ func TestARestartKeepsConnections(t *testing.T) {
 	env.must(errors.Join(err, os.WriteFile(config.TableFile, table, 0o600)))
 	stop = env.run(config)
 	env.sendAndExpect(env.dial(tcp), "", "b\n")
+	// During the next stop, the table file is deleted. New connections are then closed, but the open connection keeps working.
 	stop()
 	env.must(os.Remove(config.TableFile))
 	config.StoreSockets = nil // so the final stop closes the connections

@@ -100,7 +100,8 @@ func (e testEnv) startFakeNginx(id model.ListenerID) Key {
 	})}
 }
 
-// tlsRoute returns a stream that terminates TLS for one server name on a listener, and forwards to the pods.
+// tlsRoute returns a stream that terminates TLS for one server name on a listener, and forwards to the pods. HandedOver says that nginx
+// listens on the address, and passes the connections to the relay. The certificates "a" and "b" come from tableWithCertificates.
 func tlsRoute(listenerKey Key, name model.HostName, pods ...netip.AddrPort) Stream {
 	listenerKey.ServerName = name
 	return Stream{
@@ -129,12 +130,13 @@ func TestRoutesByServerName(t *testing.T) {
 	env := startRelay(t, 100) // at most 100 connections
 	listenerKey, passthroughListener := env.startFakeNginx("one"), env.startFakeNginx("two")
 	passthrough := tlsRoute(passthroughListener, "*", env.startTLSPod(env.newCertificate("pod"), 0))
-	passthrough.Certificates = nil
+	passthrough.Certificates = nil // a stream without certificates passes TLS through to its pod
 	// A pod from startPod sends its name, and then echoes all input. The route for broken.test has no pods.
 	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
 		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
 		tlsRoute(listenerKey, "broken.test"), passthrough)
 	env.loadTable(table)
+	// An empty want means that the connection is closed: no route matches the name, or the route has no pods.
 	for name, want := range map[string]string{
 		"B.test": "exact", "x.y.b.test": "narrow", "x.y.test": "wide", "test": "", "broken.test": "", "": "",
 	} {
@@ -142,44 +144,47 @@ func TestRoutesByServerName(t *testing.T) {
 		env.sendAndExpect(c, "", want)
 		_ = c.Close()
 	}
+	// On the passthrough listener, the pod itself reports the SNI, and that it got no client certificate.
 	env.sendAndExpect(env.dialTLS(passthroughListener, "b.test"), "", "b.test 0\n")
 	env.sendAndExpect(env.dialTLS(passthroughListener, ""), "", " 0\n")
 
-	open := env.dialTLS(listenerKey, "b.test")
-	env.sendAndExpect(open, "1", "exact\n1")
-	env.must(open.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].VerifyHostname("b.test"))
+	// Of its two certificates, the relay must present the one for b.test.
+	openConn := env.dialTLS(listenerKey, "b.test")
+	env.sendAndExpect(openConn, "1", "exact\n1")
+	env.must(openConn.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].VerifyHostname("b.test"))
 	// Without certificates, new connections fail, but an open connection keeps working.
 	table.Certificates = nil
 	env.loadTable(table)
 	env.sendAndExpect(env.dialTLS(listenerKey, "b.test"), "", "")
-	env.sendAndExpect(open, "2", "2")
-	env.must(open.Close())
+	env.sendAndExpect(openConn, "2", "2")
+	env.must(openConn.Close())
 	env.waitForStatus("the child ends after its last connection", func([]StreamStatus) bool {
-		return len(env.loadTable(table).TLSProcesses) == 0
+		return len(env.loadTable(table).TLSProcesses) == 0 // loading the same table again only serves to get the relay's status
 	})
 }
 
-// The relay connects to a TLS backend only if the certificate matches the configured CA and names. The backend's Identity refers to
-// these settings, a relaytls.Peer. Its Name is sent as the SNI, and the certificate must match Name unless DNSNames or URIs are set.
+// The relay connects to a TLS backend only if the backend's certificate matches the configured CA and names. These settings are a
+// relaytls.Peer in the table, to which the backend's field Identity refers. The relay sends Peer.Name as the SNI. The certificate must
+// match that name too, unless DNSNames or URIs are set.
 func TestPeersAreVerified(t *testing.T) {
 	env := startRelay(t, 100)
-	pod, other := env.newCertificate("db.shop.test"), env.newCertificate("db.shop.test")
+	podCert, otherCert := env.newCertificate("db.shop.test"), env.newCertificate("db.shop.test")
 	s := env.newStream(model.TCP)
-	// A PROXY header of version 2 for IPv4 has 28 bytes.
-	s.Backends = []Backend{{Upstream: "u", Weight: 1, Identity: "id", SendProxy: 2, Peers: peersAt(env.startTLSPod(pod, 28))}}
+	// SendProxy makes the relay send a PROXY header of version 2 before the handshake. For IPv4 it has 28 bytes, which the pod discards.
+	s.Backends = []Backend{{Upstream: "u", Weight: 1, Identity: "id", SendProxy: 2, Peers: peersAt(env.startTLSPod(podCert, 28))}}
 	for _, c := range []struct {
 		relaytls.Peer
 		want string
 	}{
-		{relaytls.Peer{Name: "db.shop.test", CA: pod.certPEM}, "db.shop.test 0\nhi"},
-		{relaytls.Peer{Name: "db.shop.test", CA: pod.certPEM, Certificate: other.certPEM, Key: other.keyPEM}, "db.shop.test 1\nhi"},
-		{relaytls.Peer{Name: "sni", CA: pod.certPEM, DNSNames: []string{"x", "db.shop.test"}}, "sni 0\nhi"},
-		{relaytls.Peer{Name: "sni", CA: pod.certPEM, DNSNames: []string{"*.test"}}, "sni 0\nhi"},
-		{relaytls.Peer{Name: "sni", CA: pod.certPEM, URIs: []string{"spiffe://db.shop.test"}}, "sni 0\nhi"},
+		{relaytls.Peer{Name: "db.shop.test", CA: podCert.certPEM}, "db.shop.test 0\nhi"},
+		{relaytls.Peer{Name: "db.shop.test", CA: podCert.certPEM, Certificate: otherCert.certPEM, Key: otherCert.keyPEM}, "db.shop.test 1\nhi"},
+		{relaytls.Peer{Name: "sni", CA: podCert.certPEM, DNSNames: []string{"x", "db.shop.test"}}, "sni 0\nhi"},
+		{relaytls.Peer{Name: "sni", CA: podCert.certPEM, DNSNames: []string{"*.test"}}, "sni 0\nhi"},
+		{relaytls.Peer{Name: "sni", CA: podCert.certPEM, URIs: []string{"spiffe://db.shop.test"}}, "sni 0\nhi"},
 		// The remaining cases must fail: a wrong name, a wrong URI, and two wrong CAs.
-		{relaytls.Peer{Name: "sni", CA: pod.certPEM}, ""},
-		{relaytls.Peer{Name: "db.shop.test", CA: pod.certPEM, URIs: []string{"spiffe://db.shop.test/x"}}, ""},
-		{relaytls.Peer{Name: "db.shop.test", CA: other.certPEM, DNSNames: []string{"db.shop.test"}}, ""},
+		{relaytls.Peer{Name: "sni", CA: podCert.certPEM}, ""},
+		{relaytls.Peer{Name: "db.shop.test", CA: podCert.certPEM, URIs: []string{"spiffe://db.shop.test/x"}}, ""},
+		{relaytls.Peer{Name: "db.shop.test", CA: otherCert.certPEM, DNSNames: []string{"db.shop.test"}}, ""},
 		{relaytls.Peer{Name: "db.shop.test", SystemCA: true, DNSNames: []string{"db.shop.test"}}, ""},
 	} {
 		env.loadTable(Table{Streams: []Stream{s}, Identities: map[model.BackendTLSID]*relaytls.Peer{"id": &c.Peer}})
@@ -196,14 +201,15 @@ func TestPeersAreVerified(t *testing.T) {
 func TestEncryptedOnBothSides(t *testing.T) {
 	env := startRelay(t, 100)
 	listenerKey := env.startFakeNginx("one")
-	pod := env.newCertificate("pod")
-	s := tlsRoute(listenerKey, "a.test", env.startTLSPod(env.newCertificate("stranger"), 0), env.startTLSPod(pod, 0))
+	podCert := env.newCertificate("pod")
+	s := tlsRoute(listenerKey, "a.test", env.startTLSPod(env.newCertificate("stranger"), 0), env.startTLSPod(podCert, 0))
 	s.Retry = true
 	s.Backends[0].Identity = "id"
 	table := env.tableWithCertificates(s)
-	table.Identities = map[model.BackendTLSID]*relaytls.Peer{"id": {Name: "pod", CA: pod.certPEM}}
-	childPID := env.loadTable(table).TLSProcesses[0]
+	table.Identities = map[model.BackendTLSID]*relaytls.Peer{"id": {Name: "pod", CA: podCert.certPEM}}
+	childPID := env.loadTable(table).TLSProcesses[0] // the relay's TLS child process
 
+	// Send 8 MiB, and close the sending direction. The pod's echo must still arrive in full.
 	c := env.dialTLS(listenerKey, "a.test")
 	sent := make([]byte, 8<<20)
 	env.sendAndExpect(c, "", "pod 0\n")

@@ -25,8 +25,9 @@ import (
 // ("share" means random sampling), the path, and the status followed by three times.
 const sampleRecord = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
 
-// The proxy delivers five records, and reports that it has dropped one more. The queue holds four, which make two batches. In each
-// case the receiver fails with err for the first failFor, and the exporter runs for runFor. Time is simulated.
+// The proxy delivers five records, and reports that it has dropped one more. The exporter's queue holds four records, which make two
+// batches. In each case, the receiver fails with err until the time failFor has passed, and the exporter stops after the time runFor.
+// exported, dropped and retried are the expected results for the four queued records. Time is simulated.
 func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 	refused := errors.New("refused")
 	for name, c := range map[string]struct {
@@ -41,7 +42,7 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 		// The first batch is dropped after five minutes of retries. The outage ends in time for the second batch.
 		"a long outage": {err: refused, failFor: 7 * time.Minute, runFor: time.Hour, exported: 2, dropped: 2, retried: true},
 		"400 is final":  {err: &statusError{status: 400}, failFor: time.Minute, runFor: time.Hour, dropped: 4},
-		// The exporter stops while the first batch still waits for its retry, so that batch is dropped.
+		// The exporter stops while the first batch still waits for its retry. That batch is dropped, and the second is never sent.
 		"Retry-After": {err: &statusError{status: 429, retryAfter: time.Minute}, failFor: time.Second, runFor: 50 * time.Second, dropped: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,8 +94,8 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 	}
 }
 
-// The receiver requires TLS and the token "hush", which must never appear in an error. want is a part of post's printed results: the
-// number of rejected spans, and the error.
+// The receiver requires TLS and the token "hush", which must never appear in an error. post returns the number of spans that the receiver
+// has rejected, and an error. want is a part of these two results when they are printed.
 func TestPost(t *testing.T) {
 	receiver := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -135,8 +136,9 @@ func TestPost(t *testing.T) {
 	}
 }
 
-// Without the load balancer's timestamps, the attempts are laid out backwards from the end of the request, which took 6 s. Each
-// expected line has the endpoint, the error type, and the start and end in milliseconds.
+// If a record lacks the load balancer's timestamps, the times of its attempts are derived from their durations. The last attempt is taken
+// to end with the request, here after 6 s, and each earlier attempt to end when the next begins. Each expected line has the endpoint, the
+// error type, and the start and end in milliseconds.
 func TestAttemptTimesAreDerivedFromDurations(t *testing.T) {
 	// The strings are nginx's $upstream_* variables, with one value for each of the three attempts. Both ", " and " : " separate attempts,
 	// and "-" means that the attempt did not get that far.

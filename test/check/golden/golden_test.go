@@ -1,7 +1,9 @@
 // Package golden compares the data that headgate generates for nginx with golden files.
-// It reuses the test cases of gateway/compose, which turn Kubernetes objects into a routing model. From each model, it generates the
-// state for the Lua code in nginx, and nginx.conf. The expected state is the section lua.json in the case's txtar file. Most cases
-// share one expected nginx.conf in testdata, and the others have a diff against it there.
+//
+// It reuses the test cases of gateway/compose, which turn Kubernetes objects into a routing model. From each model, it generates the state
+// for the Lua code in nginx, and nginx.conf. The expected state is the section lua.json in the case's txtar file. Most cases expect the
+// same nginx.conf, which is in testdata. For each other case, testdata has a diff against that file.
+//
 // The cases in testdata/folders start one step earlier, with a folder of manifest files.
 package golden
 
@@ -52,8 +54,9 @@ func listeners(http, https string) []model.Listener {
 	}
 }
 
-// forEachModel runs every test case of gateway/compose, and calls visit with the model of each of its steps. stepDir is the prefix of
-// that step's files in the txtar archive, and is empty for the first step. With -update, the archive is written back afterwards.
+// forEachModel runs every test case of gateway/compose. A case is a txtar archive with one or more steps, each of which yields a model.
+// forEachModel calls visit for each step. stepDir is the prefix of that step's files in the archive, and is empty for the first step. With
+// -update, the archive is written back afterwards.
 func forEachModel(t *testing.T, visit func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model)) {
 	t.Helper()
 	root := os.DirFS("../../../gateway/compose")
@@ -92,9 +95,9 @@ func TestLuaStateMatchesGolden(t *testing.T) {
 	})
 }
 
-// Kubernetes objects should rarely change nginx.conf, because each change needs a reload. All cases must therefore produce the same
-// base file, byte for byte, unless they use other global settings, TLS passthrough, limits or extra profiles. (A profile is a set of
-// route settings that only nginx directives can apply.) Such a case has its own golden file, which covers only its first step.
+// Kubernetes objects should rarely change nginx.conf, because each change needs a reload. All cases must therefore produce the same base
+// file, byte for byte. The exceptions are cases with other global settings, TLS passthrough, concurrency limits or extra profiles. A
+// profile is a set of route settings that only nginx directives can apply. Each exception has its own golden file.
 func TestNginxConfMatchesGolden(t *testing.T) {
 	configs := map[string]string{}
 	forEachModel(t, func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model) {
@@ -113,7 +116,7 @@ func TestNginxConfMatchesGolden(t *testing.T) {
 			goldenName = c.Name
 		}
 		if stepDir != "" && goldenName != goldenconf.Base {
-			return
+			return // a case's own golden file covers only its first step
 		}
 		if earlier, ok := configs[goldenName]; !ok {
 			configs[goldenName] = string(config.Text)

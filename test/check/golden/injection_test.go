@@ -12,11 +12,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An Ingress annotation must not be able to inject text into nginx.conf. The test sets each supported annotation to values that
-// combine the marker "evil" with nginx syntax, such as ";" or "}". The marker must never appear in the rendered file. The values must
-// also be rejected before rendering, so the renderer's own safety check (config.Refused) must find nothing.
+// An Ingress annotation must not be able to inject text into nginx.conf. The test sets each supported annotation to values that combine the
+// marker "evil" with nginx syntax, such as ";" or "}". The marker must never appear in the rendered file. The renderer has a safety check
+// of its own, which lists unsafe settings in config.Refused. That list must stay empty, because the annotation's parser should already have
+// rejected the value.
 func TestAnnotationsCannotInjectNginxSyntax_Integration(t *testing.T) {
-	// TestCertificate is a shorthand of the test fixtures for a generated TLS Secret. With "ca: too", the Secret also has a CA certificate.
+	// The kind TestCertificate exists only in tests. composetest.Snapshot turns it into a TLS Secret with a generated certificate. With "ca:
+	// too", the Secret also has a CA certificate.
 	const objects = `kind: TestCertificate
 metadata: {namespace: shop, name: peers}
 dnsNames: [client.example]

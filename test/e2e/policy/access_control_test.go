@@ -100,8 +100,9 @@ func ruleWithFilter(path, filter string) string {
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
-	// The policy admits the given owner of an API key, and 200 others who only make it large. These consumers also get the lower of two
-	// rate limits, so "RateLimit-Limit: 500" shows that the second long list works too.
+	// The policy admits the given consumer (the owner of an API key), and 200 others who only serve to make the policy large. The same list of
+	// consumers appears a second time, in a rate limit of 500 requests. Everybody else may send 900. So the response header "RateLimit-Limit:
+	// 500" shows that the second list works too.
 	applyPolicy := func(consumer string) {
 		var others []string
 		for i := range 200 {

@@ -12,15 +12,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startSiteWithAccessLog starts a daemon with the given access log settings and one protected Ingress. The user ann may do anything,
-// with the API key of "app". The user "bob b", whose name tests escaping, has a password and may only GET.
+// startSiteWithAccessLog starts a daemon with the given access log settings, and one protected Ingress. The user ann may do anything, and
+// authenticates with withAPIKey("app"). The user "bob b" has a password, and may only GET. The space in that name tests the log's escaping.
 func startSiteWithAccessLog(t *testing.T, format string) (s *site, accessLog string) {
 	t.Helper()
 	d := newDaemon(t, "")
 	accessLog = filepath.Join(d.Dir, "access.log")
 	d.Configure(fmt.Sprintf("accessLog: {path: %q, %s}", accessLog, format))
 	s = d.addSite(t)
-	// applySecret takes the Secret's name, and pairs of keys and values. For API keys, the entry's key is the user's name.
+	// applySecret takes the Secret's name, and pairs of keys and values. In "keys", each pair is a user's name and that user's API key.
 	s.applySecret("staff", "auth", "bob b:{PLAIN}other")
 	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
 	s.applyPolicy("login", `clients: {deny: [127.0.0.9]}, authenticate: [{apiKey: {secret: keys}}, {basic: {secret: staff}}],

@@ -39,6 +39,7 @@ func TestExceptExemptsOnlyFromItsOwnPolicy(t *testing.T) {
 
 	s.awaitResponse(httpclient.Request{URL: httpRouteURL + "/old/a", From: officeAddress}, "web")
 	s.awaitResponse(httpclient.Request{URL: "/", From: officeAddress}, "web")
+	// HEAD is exempt, unless a header overrides the method. A response to HEAD has no body that names the backend, so its result is "200".
 	s.expectResponse(httpclient.Request{Method: "HEAD", URL: "/"}, "200")
 	s.expectResponse(httpclient.Request{Method: "HEAD", URL: "/", Header: []string{"X-HTTP-Method-Override: GET"}}, "403")
 	for url, want := range map[string]string{
@@ -75,7 +76,7 @@ func TestAuthURLDoesNotBypassPoliciesOfItsTarget(t *testing.T) {
 		s.awaitResponse(httpclient.Request{URL: path, From: officeAddress}, "web")
 		s.expectResponse(get(path), "500")
 	}
-	s.expectResponse(httpclient.Request{URL: "/keys", From: officeAddress}, "500")
+	s.expectResponse(httpclient.Request{URL: "/keys", From: officeAddress}, "500") // the call has no API key
 }
 
 // The host's configuration can apply a policy to whole namespaces. Their routes fail closed while that policy is missing. Changing
@@ -94,6 +95,7 @@ func TestHostPoliciesNeedNoReloadAndSurviveReboot(t *testing.T) {
 
 	applyBasePolicy(onlyOffice)
 	s.awaitResponse(get("/"), "403")
+	// Add a policy and change the base policy. nginx.conf must not be written again.
 	confBefore, errBefore := os.Stat(d.Path("run/nginx.conf"))
 	s.applySecret("keys", "ann", "0123456789abcdef0123")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}]")

@@ -16,6 +16,7 @@ import (
 //     one hour, and the host "keys" requires an API key in the header X-Badge.
 //   - The query controls the backend's response. withResponseHeaders(path, headers...) returns the path with a query that asks for
 //     these response headers, and "&status=201" sets the status.
+//   - expectCacheStatus(status, url, headers...) sends a request, and checks what the cache has done with it.
 //   - s.origin.failures maps a path to an error status that the backend returns instead.
 
 // testStreamsAreNotBuffered checks that a route with a response cache still passes streams on at once. With the query parameter
@@ -87,8 +88,8 @@ func (s *cacheSite) testLocationHeaderInvalidatesEntry(t *testing.T) {
 		c.expectMissThenHit("/orders/7")
 	}
 
-	// Clients often check with HEAD that an object is missing, and then create it. That write may go through another gateway host, where
-	// it cannot invalidate this host's cache, so a 404 for HEAD is never stored.
+	// Clients often check with HEAD that an object is missing, and then create it. That write may go through another edge host, where it
+	// cannot invalidate this host's cache. So a 404 for HEAD is never stored.
 	s.origin.failures.Store("/orders/8", http.StatusNotFound)
 	c.withMethod(http.MethodHead).expectCacheStatus("MISS", "/orders/8")
 	s.origin.failures.Delete("/orders/8")

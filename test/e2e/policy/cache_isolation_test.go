@@ -38,11 +38,12 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	s.applyIngress("plain", "/", "cache")
 	s.applyIngress("plugin", "/plugin", "cache, org")
 	s.applyIngress("tokens", "/tokens", "cache, tokens")
+	// These snippets set X-Org for the backend, or put it into the path.
 	s.applyIngress("sent", "/sent", "cache", "configuration-snippet",
 		"proxy_set_header X-Org $http_x_org; proxy_set_header Authorization $http_authorization;")
 	s.applyIngress("input", "/input", "cache", "configuration-snippet", `more_set_input_headers "X-Org: $http_x_org";`)
 	s.applyIngress("moved", "/moved", "", "configuration-snippet", "rewrite ^ /files/$http_x_org last;")
-	// This Ingress routes the host tls.test to the Service "secure", with the policy "cache".
+	// This Ingress routes the host tls.test to the Service "secure", with the policy "cache". It has the IngressClass "edge".
 	s.apply("ingress-tls", cacheIngress("tls", "secure", "cache", "backend-protocol: HTTPS"))
 	s.applyVerbatim("class", product.Class("edge"))
 	s.Start()
@@ -61,7 +62,7 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 			c.expectMissThenHit(path, "X-Badge: ann", "X-Org: ann")
 			c.expectMissThenHit(path, "X-Badge: bob", "X-Org: bob")
 		}
-		c.expectCacheStatus("BYPASS", "/sent", "Authorization: Bearer a")
+		c.expectCacheStatus("BYPASS", "/sent", "Authorization: Bearer a") // a credential bypasses the cache, although the snippet sets it too
 	})
 	t.Run("a rewrite into another route", func(t *testing.T) {
 		c := client(t, s.host)
@@ -71,7 +72,7 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	})
 	t.Run("a token in any header", func(t *testing.T) {
 		c := client(t, s.host)
-		for _, org := range []string{"a", "b"} { // both tokens have the same subject
+		for _, org := range []string{"a", "b"} { // the two tokens have the same subject and different claims, and must not share an entry
 			token := "X-Badge: " + signJWT(t, jose.HS256, []byte(hmacKey), jwtClaims{"org": org}, nil)
 			c.expectMissThenHit("/tokens", token)
 			// This path is exempt from authentication. A request that carries a token anyway must not use the cache.
@@ -97,6 +98,7 @@ func (c cacheClient) checkForwardedHeadersInKey() {
 	c.expectMissThenHit("/me")
 	c.expectMissThenHit("/me", "X-Forwarded-Proto: https")
 	c.expectCacheStatus("HIT", "/me", "X-Forwarded-For: 192.0.2.1", "X-Real-IP: 192.0.2.1", "CF-Connecting-IP: 192.0.2.1", "X-Request-ID: 1")
+	// The first Vary names the header in which headgate passes the client's X-Forwarded-For on. The second has a tab after its comma.
 	for _, vary := range []string{"X-Original-Forwarded-For", "Accept,\tX-Org"} {
 		target := withResponseHeaders("/varying", "Vary: "+vary)
 		responseForAnn := c.fetch(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann")
@@ -118,9 +120,9 @@ func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 	product.Until(c.t, "the cached response is replaced", func() bool {
 		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != firstBody // either status is accepted
 	})
-	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
+	expiredURL := withResponseHeaders("/failing", expiredHeaders...) // expiredHeaders also make a response stale at once
 	c.expectCacheStatus("MISS", expiredURL)
-	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
+	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} { // hangUp closes the connection without a response
 		origin.failures.Store("/failing", failure)
 		c.expectCacheStatus("STALE", expiredURL)
 	}

@@ -99,7 +99,7 @@ func TestCacheSuite(t *testing.T) {
 		suiteCommand("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
 	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainNginxConf, plainAddress, origin))
 	startServerProcess(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plainAddress)
-	// Some cases make the origin close the connection, which must not remove it from load balancing.
+	// Some cases make the origin close the connection. With "eject: false", headgate keeps sending requests to the origin after that.
 	g := product.NewGateway(t, "upstreams: {allowLoopback: true, eject: false}")
 	g.Write("suite.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(origin), cachePolicy("suite", "cache: {}"), anyHostIngress)
 	g.Start()

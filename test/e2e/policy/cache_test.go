@@ -52,8 +52,11 @@ func cachePolicy(name, spec string) string {
 	return fmt.Sprintf("apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: %s}\nspec: {shareWith: [other], %s}", name, spec)
 }
 
-// cacheIngress returns an Ingress that routes <name>.test to a Service. name may continue with ", namespace: other", and "x-canary"
-// shares the host of "x". Each annotation is "name: value", without the ingress-nginx prefix.
+// cacheIngress returns an Ingress that routes the host <name>.test to a Service. Each annotation is "name: value", without the
+// ingress-nginx prefix. Three kinds of names are special:
+//   - "moved, namespace: other" puts the Ingress "moved" into the namespace "other".
+//   - "split-canary" has the same host as the Ingress "split".
+//   - "certificate" is the only Ingress with a tls section.
 func cacheIngress(name, service, policies string, annotations ...string) string {
 	metadata := fmt.Sprintf("name: %s, annotations: {headgate.io/policies: %q", name, policies)
 	for _, a := range annotations {
@@ -113,7 +116,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"),
 		cachePolicy("updating", "cache: {stale: 1h}"),
 
-		// pages.test combines the cache with an error page, and breaker.test with a circuit breaker.
+		// pages.test combines the cache with a 404 page that says "gone". breaker.test combines the cache with a circuit breaker.
 		cachePolicy("pages", "cache: {ttl: 1h, stale: 1h}, pages: {configMap: pages}"), cacheIngress("pages", "web", "pages"),
 		"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pages}\ndata: {404.html: gone}",
 		cachePolicy("breaker", "cache: {staleIfError: 1h}, breaker: {failures: 50%, minRequests: 2, window: 1m, pause: 10m}"),
@@ -139,6 +142,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cacheIngress("cors", "web", "plain", "enable-cors: 'true'", "cors-allow-origin: 'https://a.test, https://b.test'"),
 		cacheIngress("split", "web", "plain"), cacheIngress("split-canary", "next", "plain", "canary: 'true'", "canary-by-header: X-Canary"),
 		fmt.Sprintf(cacheRoutes, httpPort))
+	// The Service "scaled" has its own file, so that a test can remove its endpoints.
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(originAddress))
 	s.Start()
 	s.Settle(t) // waits until nginx serves everything that was written
@@ -148,8 +152,11 @@ func newCacheSite(t *testing.T) *cacheSite {
 	return s
 }
 
-// The subtests use three helpers. withResponseHeaders builds a URL that makes the origin send the given headers. expectMissThenHit and
-// expectCacheStatus send requests and return the response body. A status such as "STALE UPDATING" accepts either word.
+// The subtests use three helpers:
+//   - withResponseHeaders(path, headers...) builds a URL that makes the origin send those headers.
+//   - expectCacheStatus(status, url, headers...) sends a request, checks its cache status, and returns the response body.
+//     A status such as "STALE UPDATING" accepts either word.
+//   - expectMissThenHit(url, headers...) sends a request twice, expects MISS and then HIT, and returns the response body.
 func TestCache(t *testing.T) {
 	t.Parallel()
 	s := newCacheSite(t)
@@ -192,12 +199,14 @@ func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 		return c.send(httpclient.Request{URL: "http://" + s.Metrics + "/metrics", Via: http.DefaultTransport}).Body
 	})
 
+	// Raise the policy's version. Both languages must miss again.
 	s.Write("cached-shop.yaml", strings.Replace(manifests, "version: 1", "version: 2", 1))
 	if s.Settle(t).Proxy.Generation != generation {
 		t.Error("nginx was reloaded")
 	}
 	c.expectMissThenHit("/")
 	c.expectMissThenHit("/", "Accept-Language: de")
+	// A POST to / purges that URL in every language.
 	c.withMethod(http.MethodPost).expectCacheStatus("BYPASS", "/")
 	c.expectMissThenHit("/", "Accept-Language: de")
 	if text := s.Output("explain", "http://shop.test/"); !strings.Contains(text, "may come from the cache (policy default/site)") {
@@ -219,19 +228,19 @@ func (s *cacheSite) testLifetimes(t *testing.T) {
 	c.expectMissThenHit("/chunked?chunked&size=9000")
 	c.expectMissThenHit("/missing?status=404")
 
-	checked := withResponseHeaders("/checked", "Cache-Control: no-cache", `ETag: "1"`)
-	first := c.expectCacheStatus("MISS", checked)
-	second := c.expectCacheStatus("REVALIDATED", checked)
+	noCacheURL := withResponseHeaders("/checked", "Cache-Control: no-cache", `ETag: "1"`)
+	first := c.expectCacheStatus("MISS", noCacheURL)
+	second := c.expectCacheStatus("REVALIDATED", noCacheURL)
 	if first != second {
 		t.Errorf("revalidation changed the body from %q to %q", first, second)
 	}
-	c.expectCacheStatus("REVALIDATED", checked)
-	// A client's conditional request gets a 304, but the proxy must still store the response, and revalidate it for the next client.
-	renewed := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
-	if got := c.fetch(renewed, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
+	c.expectCacheStatus("REVALIDATED", noCacheURL)
+	// The client's conditional request gets a 304. The proxy must store the origin's response anyway, and revalidate it for the next client.
+	expiredURL := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
+	if got := c.fetch(expiredURL, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
 		t.Errorf("%+v", got)
 	}
-	c.expectCacheStatus("REVALIDATED", renewed)
+	c.expectCacheStatus("REVALIDATED", expiredURL)
 }
 
 func (s *cacheSite) testUncacheableResponses(t *testing.T) {
@@ -250,6 +259,7 @@ func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 			t.Errorf("%s was stored", target)
 		}
 	}
+	// A server error is not stored, but the proxy does not remember its URL as uncacheable either.
 	c.expectCacheStatus("MISS", "/failed?status=500")
 	c.expectCacheStatus("MISS", "/failed?status=500")
 	// Requests with credentials or a method override neither fill nor read the cache.
@@ -266,6 +276,7 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 	basic := func(user string) string {
 		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user))
 	}
+	// These hosts authenticate with API keys, with passwords, and with an external server, which accepts any X-Badge.
 	for host, users := range map[string][]string{
 		"keys":     {"X-Badge: key-of-ann-0123456789", "X-Badge: key-of-bob-0123456789"},
 		"basic":    {basic("ann:password"), basic("bob:password")},
@@ -330,22 +341,22 @@ func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 	s.client(t, "moved").expectMissThenHit("/")
 }
 
-// A stale response is served while it is refreshed in the background. The Service allows 50 concurrent requests, so 60 refreshes also
-// prove that each refresh releases its slot.
+// A stale response is served while it is refreshed in the background. The Service of updating.test allows only 50 concurrent requests. The
+// test causes 60 refreshes, so it would fail if a finished refresh still counted as a request in progress.
 func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 	c := s.client(t, "updating")
 	target := withResponseHeaders("/updated", expiredHeaders...)
-	last := c.expectCacheStatus("MISS", target)
+	lastBody := c.expectCacheStatus("MISS", target)
 	for i := range 60 {
 		if i == 30 {
 			c.base = "https://updating.test" // the second half uses HTTP/2, and a new cache entry
-			last = ""
+			lastBody = ""
 			c.expectCacheStatus("MISS", target)
 		}
 		product.Until(t, "the cached response is replaced", func() bool {
-			before := last
-			last = c.expectCacheStatus("STALE UPDATING", target)
-			return last != before
+			before := lastBody
+			lastBody = c.expectCacheStatus("STALE UPDATING", target)
+			return lastBody != before
 		})
 	}
 	// A 503 leaves the stale entry in place, but a 403 or 404 removes it.
@@ -355,6 +366,7 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 	s.origin.failures.Store("/updated", http.StatusForbidden)
 	product.Until(t, "the 403 replaces the cached response", func() bool { return c.fetch(target).Status == http.StatusForbidden })
 
+	// The 404 must also remove the entry if the policy replaces the 404 with its own error page.
 	paged := s.client(t, "pages")
 	deleted := withResponseHeaders("/deleted", expiredHeaders...)
 	paged.expectCacheStatus("MISS", deleted)
@@ -366,7 +378,7 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 func (s *cacheSite) testStaleIfError(t *testing.T) {
 	c := s.client(t, "stale")
 	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
-	tooOld := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
+	tooOld := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`) // 20 s > 10 s + 5 s
 	stored := c.expectCacheStatus("MISS", expiredURL)
 	fresh := c.expectMissThenHit("/fresh")
 	c.expectCacheStatus("MISS", tooOld)
@@ -388,6 +400,7 @@ func (s *cacheSite) testStaleIfError(t *testing.T) {
 	if c.expectCacheStatus("STALE", expiredURL) != stored || c.expectCacheStatus("HIT", "/fresh") != fresh {
 		t.Error("the cached responses changed when the Service lost its endpoints")
 	}
+	// A request that the cache cannot serve gets 503: the entry is too old, there is no entry, or a cookie bypasses the cache.
 	for _, got := range []httpclient.Response{c.fetch(tooOld), c.fetch("/unknown"), c.fetch("/fresh", "Cookie: a=b")} {
 		if got.Status != http.StatusServiceUnavailable {
 			t.Errorf("without endpoints: %+v", got)
@@ -404,6 +417,7 @@ func (s *cacheSite) testOpenCircuitBreaker(t *testing.T) {
 	for range 10 {
 		c.expectCacheStatus("STALE", expiredURL)
 	}
+	// The origin has recovered, but the breaker stays open for 10 minutes, so the response is still the stale one.
 	s.origin.failures.Delete("/broken")
 	if got := c.expectCacheStatus("STALE", expiredURL); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
@@ -449,15 +463,16 @@ func (s *cacheSite) walkCache(t *testing.T, visit func(string, fs.FileInfo)) {
 	}
 }
 
-// A namespace that floods the cache is limited to its half of the disk space, and cannot evict the other namespace's entries.
+// A namespace that floods the cache is limited to its half of the disk space, and cannot evict the other namespace's entries. plain.test is
+// in the namespace "default", and other.test is in the namespace "other".
 func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	quiet, greedy := s.client(t, "plain"), s.client(t, "other")
-	const kept, size = 20, 60_000
-	for i := range kept {
+	const quietEntries, greedyBodySize = 20, 60_000
+	for i := range quietEntries {
 		quiet.expectMissThenHit(fmt.Sprint("/kept", i))
 	}
-	for i := range 3 * cacheSpace / 2 / size { // 1.5 times the whole cache space
-		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, size))
+	for i := range 3 * cacheSpace / 2 / greedyBodySize { // 1.5 times the whole cache space
+		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, greedyBodySize))
 	}
 	// The proxy aborts an endless response before it fills the disk, and remembers that its URL is not cacheable.
 	const endless = "/?endless&chunked&size=10000"
@@ -468,7 +483,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	product.Eventually(t, func() error {
 		var used int64
 		s.walkCache(t, func(_ string, info fs.FileInfo) {
-			if info.Size() >= size { // Only the greedy namespace has files this large.
+			if info.Size() >= greedyBodySize { // Only the greedy namespace has files this large.
 				used += info.Size()
 			}
 		})
@@ -477,7 +492,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 		}
 		return nil
 	})
-	for i := range kept {
+	for i := range quietEntries {
 		quiet.expectCacheStatus("HIT", fmt.Sprint("/kept", i))
 	}
 }
@@ -487,11 +502,11 @@ func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	c := s.client(t, "plain")
 	master := s.Status(t).Proxy.MasterPID
 	stored := c.expectMissThenHit("/lasting")
-	title := func(pid int) string {
+	processTitle := func(pid int) string {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty once the process has ended
 		return string(text)
 	}
-	managesCache := func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: cache ") }
+	managesCache := func(pid int) bool { return strings.HasPrefix(processTitle(pid), "nginx: cache ") }
 	children := product.Children(t, master)
 	if !slices.ContainsFunc(children, managesCache) {
 		t.Fatal("nginx has no cache manager")
@@ -500,10 +515,10 @@ func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
 	s.Await(t, "another master runs", func(now admin.Status) bool { return now.Proxy.Reachable && now.Proxy.MasterPID != master })
 	product.Until(t, "the old processes end", func() bool {
-		return !slices.ContainsFunc(children, func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: ") })
+		return !slices.ContainsFunc(children, func(pid int) bool { return strings.HasPrefix(processTitle(pid), "nginx: ") })
 	})
 	s.Settle(t)
-	s.client(t, "other").fetch("/") // activates the second namespace again, which restores the previous shares
+	s.client(t, "other").fetch("/") // both namespaces use the cache again, so each has the same share of the space as before the crash
 	if got := c.expectCacheStatus("HIT", "/lasting"); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
 	}

@@ -28,12 +28,13 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
 	s := newDaemon(t, "").addSite(t)
 	s.applySecret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
-	// The API key of "app" authenticates as the user ann.
+	// The Secret maps users to their API keys. Here withAPIKey("app") authenticates as the user ann, and withAPIKey("robot") as robot.
 	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
 	s.applyPolicy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
 	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
+	// Every request first passes the Gateway's policies, "above" and "staff". Each rule has a path, and the policies that run after those.
 	s.applyGateway("above, staff")
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleWithPolicies("/ann", "ann"), ruleWithPolicies("/both", "keys"),
 		ruleWithPolicies("/nearest", "keys", "ann"),
@@ -45,6 +46,7 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 		"Remote-User", "ann", "Authorization", "", "X-Above", "")
 	s.expectAuthChallenges(s.expectResponse(get(baseURL+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
 
+	// On /ann, the policy "ann" admits the user ann, and any authenticated POST from 127.0.0.9.
 	s.expectResponse(get(baseURL+"/ann", ann), "web")
 	s.expectResponse(get(baseURL+"/ann", bob), "403")
 	s.expectResponse(get(baseURL+"/ann/open", ann), "403")  // The path is exempt from authentication, so there is no claim to allow.
@@ -52,17 +54,19 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	s.expectResponse(httpclient.Request{Method: http.MethodPost, URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
 	s.expectResponse(httpclient.Request{URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
 
+	// /both needs a password and an API key. Each of the two policies forwards its own user.
 	s.expectResponse(get(baseURL+"/both", ann), "401")
 	s.expectResponse(get(baseURL+"/both", withAPIKey("robot")), "401")
 	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"),
 		"Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
-	// The policy "ann" sees the user of the API key, and not the user of the password.
+	// On /nearest, the policy "ann" follows "keys". So it sees the user of the API key, and not the user of the password.
 	s.expectResponse(get(baseURL+"/nearest", ann, withAPIKey("robot")), "403")
 	s.expectResponse(get(baseURL+"/nearest", bob, withAPIKey("app")), "web")
 
-	// If a policy is referenced twice, it provides its claims at both positions, but inherits claims only at the first.
+	// /again lists "staff" a second time, just before "ann". So "ann" sees the user of the password.
 	s.expectResponse(get(baseURL+"/again", bob, withAPIKey("app")), "403")
 	s.expectResponse(get(baseURL+"/again", ann, withAPIKey("robot")), "web")
+	// /below lists "above" a second time, after "keys". A policy inherits claims only at its first position, so it forwards nothing.
 	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
@@ -130,24 +134,29 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.applyPolicy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
  claims: {sub: X-Auth-Request-User, groups: X-Auth-Request-Groups, email: X-Auth-Request-Email}}}],
  allow: [{claims: {groups: [staff]}}, {claims: {email: ["*@a.test"]}}], forward: {X-Forwarded-Groups: groups}`)
+	// The claim "sub" of the policy "any" comes from the server's default header, X-Auth-Request-User.
 	s.applyIngress("any", "/", "any")
 	s.applyIngress("login", "/login", "login")
 	s.applyIngress("pages", "/pages", "any", "custom-http-errors", "401", "default-backend", "pages")
 
+	// The server authenticates by cookie. An Authorization header that is no API key goes on to the backend.
 	got := s.awaitResponse(get("/", "Cookie: user=zoe", "Authorization: Bearer for-the-backend"), "web")
 	s.expectBackendHeaders(got, "X-User", "zoe", "Authorization", "Bearer for-the-backend")
 	if cookie := got.Header.Get("Set-Cookie"); cookie != "renewed=1" {
 		t.Errorf("the client gets the cookie %q", cookie)
 	}
+	// The server accepts this request without naming a user, so the backend must get no X-User at all.
 	s.expectBackendHeaders(s.expectResponse(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
 	s.expectBackendHeaders(s.expectResponse(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"),
 		"X-User", "robot", "Authorization", "")
 	for range 3 { // repeat, to also hit a worker's cache of verified passwords
 		s.expectBackendHeaders(s.expectResponse(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
 	}
+	// A 401 has one challenge for each of the three methods. A 403 has none.
 	s.expectAuthChallenges(s.expectResponse(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
 	s.expectAuthChallenges(s.expectResponse(get("/", "Cookie: banned"), "403"))
 
+	// The policy "login" redirects a client without credentials to signIn. It admits only the group staff and addresses at a.test.
 	if to := s.expectResponse(get("/login"), "302").Header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
 		t.Errorf("the client is sent to %q", to)
 	}
@@ -168,8 +177,8 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.expectResponse(get("/", withPassword("ann:secret")), "web")
 }
 
-// An HTTPS authentication server needs a trusted certificate with the right name. A URL with the host $host calls another route of the
-// gateway, which must not form a loop. $host cannot be only a part of the server's name.
+// An HTTPS authentication server needs a trusted certificate with the right name. If the server's URL has the hostname $host, the gateway
+// calls one of its own routes, and that call must not form a loop. $host must be the whole hostname, so "auth.$host" is invalid.
 func TestExternalAuthServerURLs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -180,6 +189,7 @@ func TestExternalAuthServerURLs(t *testing.T) {
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	s.applyConfigMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))
+	// Both Services lead to the server, but its certificate names only "auth".
 	for _, name := range []string{"auth", "other"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}

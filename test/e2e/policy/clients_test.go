@@ -27,6 +27,7 @@ func TestClientsAndMaintenance(t *testing.T) {
 	s.applyIngress("web", "/", "office") // name, path prefix, policies
 	s.applyIngress("works", "/works", "office, works")
 	s.applyIngress("nobody", "/nobody", "nobody")
+	// "office" allows 127.0.0.0 to 127.0.0.7, except for 127.0.0.3.
 	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
 	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
 	s.expectResponse(fromClient("127.0.0.9", "/"), "403")
@@ -36,6 +37,7 @@ func TestClientsAndMaintenance(t *testing.T) {
 		httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
 	s.expectResponse(fromClient("127.0.0.2", "/nobody"), "403")
 
+	// 127.0.0.2 and 127.0.0.9 bypass the maintenance, but "office" still rejects 127.0.0.9. Other clients must retry in 30 minutes.
 	s.expectResponse(fromClient("127.0.0.2", "/works"), "web")
 	s.expectResponse(fromClient("127.0.0.9", "/works"), "403")
 	if got := s.expectResponse(fromClient("127.0.0.4", "/works"), "503").Header.Get("Retry-After"); got != "1800" {
@@ -72,7 +74,7 @@ func TestApplyCommandWithPolicies(t *testing.T) {
 		"clients.allow of "+name+" 127.0.0.2 -> 127.0.0.3", "except of "+name+" (none) -> /healthz")
 	expectContains(s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")),
 		"spec.clients.alow: InvalidPolicy: the field is unknown")
-	s.expectResponse(fromClient("127.0.0.2", "/"), "web")
+	s.expectResponse(fromClient("127.0.0.2", "/"), "web") // neither the dry run nor the rejected edit has changed the policy
 }
 
 // Policies can allow or deny clients by country, using a GeoIP database.
@@ -92,7 +94,7 @@ func TestCountryRulesFollowGeoIPDatabase(t *testing.T) {
 	s.expectResponse(fromClient("127.0.0.9", "/embargo"), "503")
 	s.awaitProblem("home", "geoipDatabase cannot be used")
 
-	// Nested is the record layout of MaxMind's databases. Flat, used below, is the layout of IPinfo's.
+	// mmdb.Nested writes the records in the layout of MaxMind's databases. mmdb.Flat, used below, writes them in the layout of IPinfo's.
 	writeDatabase(mmdb.Database(t, mmdb.Nested, map[string]string{"127.0.0.2/32": "DE", "127.0.0.3/32": "AT"}))
 	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
 	for client, want := range map[string]struct{ home, embargo string }{

@@ -13,9 +13,11 @@ func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 	s.applyPolicy("typo", "authenticat: [{apiKey: {secret: keys}}]")
 	s.applyGateway("")                                     // the Gateway references no policy
 	s.applyIngress("open", "/", other.namespace+"/public") // name, path, policy
-	// The whole HTTPRoute uses the policy "public". Its rule for /rule also uses the policy "late", which does not exist yet.
+	// Arguments of applyHTTPRoute: name, policy and rules. The whole HTTPRoute uses the policy "public". Its rule for /rule also uses the
+	// policy "late", which does not exist yet.
 	s.applyHTTPRoute("open", other.namespace+"/public", ruleWithPolicies("/"), ruleWithPolicies("/rule", "late"))
-	// Each entry gets an Ingress and an HTTPRoute for the path /<key>, which reference the policy in the value.
+	// Each entry gets an Ingress and an HTTPRoute for the path /<key>. Both reference the policy in the entry's value. The policy "late" does
+	// not exist, "private" is not shared with this namespace, "typo" has an unknown field, and "a b" is not a valid name.
 	badReferences := map[string]string{"missing": "late", "unshared": other.namespace + "/private", "unknown": "typo", "unreadable": "a b"}
 	for name, policies := range badReferences {
 		s.applyIngress(name, "/"+name, policies)
@@ -39,14 +41,15 @@ func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 	s.expectResponse(get("/missing"), "web")
 	s.expectResponse(get(httpRouteURL+"/rule"), "web")
 
-	// Routes close again if their Gateway references a missing policy, if a policy gets a syntax error, or if it is deleted.
+	// The routes fail closed again in three cases. First, their Gateway references a policy that does not exist.
 	s.applyGateway("gone")
-	// A policy's manifest file is named "policy-<name>". Overwrite that of "late" with YAML whose brackets are not closed.
+	// Second, their policy gets a syntax error. This overwrites the manifest file of "late" with YAML whose brackets are not closed.
 	s.applyVerbatim("policy-late",
 		"apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: late, namespace: "+s.namespace+"}\nspec: {shareWith: [\n")
 	s.expectResponse(get(httpRouteURL+"/"), "500")
 	s.expectResponse(get("/missing"), "503")
 
+	// Third, their policy is deleted.
 	other.remove("policy-public")
 	s.expectResponse(get("/"), "503")
 }

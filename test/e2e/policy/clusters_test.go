@@ -16,7 +16,7 @@ clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/gree
 clusterTestNetworks: [127.0.0.1/32]
 upstreamKeepAlive: {timeout: 5s}`
 
-// A client in clusterTestNetworks can send a test request to a specific cluster with these headers.
+// With one of these headers, a client in clusterTestNetworks sends its request to a specific cluster. That is called a test request.
 const toBlue, toGreen = "Headgate-Cluster: blue", "Headgate-Cluster: green"
 
 // Each subtest gets a site, which has its own namespace and hostname, and an echo backend named "web". The subtests use these helpers:
@@ -35,7 +35,8 @@ func TestSeveralClusters(t *testing.T) {
 	t.Run("a shift", func(t *testing.T) { testClusterDrainsAfterShift(d.addSite(t)) })
 }
 
-// A test request neither reads nor fills the response cache. cacheOrigin numbers its responses, so equal bodies prove a cache hit.
+// A test request neither reads nor fills the response cache. The backend cacheOrigin numbers its responses, so equal bodies prove a cache
+// hit. expectCacheStatus takes the expected status, a path and request headers, and returns the body.
 func testClusterHeaderBypassesCache(s *site) {
 	s.startBackend("web", &cacheOrigin{})
 	s.applyPolicy("cached", "cache: {ttl: 1h}")
@@ -67,6 +68,7 @@ func testClusterHeaderStillAuthenticates(s *site) {
 	s.awaitResponse(get(url, toBlue), "401")
 	s.expectResponse(get(url, toGreen), "401")
 	authCalls.Store(0)
+	// The three plain requests need one call to the authentication server, whose decision is then cached. Each test request needs a call.
 	for range 3 {
 		s.expectResponse(get(url, "X-Badge: 1"), "web")
 		s.expectResponse(get(url, "X-Badge: 1", toBlue), "web")
@@ -87,7 +89,7 @@ func testClusterHeaderEjectsNoEndpoint(s *site) {
 	}))
 	s.applyIngress("web", "/", "")
 	s.awaitResponse(get("/"), "200")
-	// ejects sends a series of failing requests, and reports whether the endpoint is ejected afterwards.
+	// ejects sends five failing requests with the given headers, and reports whether the endpoint is ejected afterwards.
 	ejects := func(header ...string) bool {
 		for range 5 {
 			s.expectResponse(get("/broken", header...), "502")
@@ -123,9 +125,9 @@ func testClusterDrainsAfterShift(s *site) {
 	s.applyGateway(noPolicies)
 	s.applyHTTPRoute("web", noPolicies, "{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}}")
 	url := "http://" + s.routeHost + "/"
-	session := "X-Session: " + s.awaitResponse(get(url), "200").Header.Get("X-Session")
+	session := "X-Session: " + s.awaitResponse(get(url), "200").Header.Get("X-Session") // a sticky session on blue's endpoint
 	s.expectResponse(get(url, session), "200")
-	s.expectResponse(get(url, session, toGreen), "503")
+	s.expectResponse(get(url, session, toGreen), "503") // a test request ignores the session, and green has no endpoints
 	expectOutput("blue 100%, green 0% (no endpoints)", "explain", url)
 	expectOutput(`no endpoint in a cluster named "green"`, "explain", url, "-H", toGreen, "--client", "127.0.0.1")
 	expectOutput(" in blue", "backends", s.namespace+"/web")
@@ -133,6 +135,7 @@ func testClusterDrainsAfterShift(s *site) {
 
 	stream := s.httpClient().Open(s.t, get(url+"?live")) // the backend keeps this response open
 	s.expectResponse(get(url), "200")                    // leaves an idle keepalive connection
+	// The shift needs --force, because green has no endpoints. New requests then fail.
 	expectOutput("100", "clusters", "shift", "green=100", "--force")
 	s.expectResponse(get(url), "503")
 	expectOutput("only clusters at weight 0", "explain", url)

@@ -8,21 +8,23 @@ import (
 	"testing"
 )
 
-// A client's forged X-User header must not reach any backend, even through the nginx variable $http_x_user in a snippet or annotation.
-// A snippet may deny a request because of the forged value, but not admit it.
-//
-// In this file, each Ingress is given as its subdomain, path, policies and annotation pairs. An expected result is a status or a
-// backend: "web" is the main backend, and "side" receives authentication calls, mirrored requests and requests for error pages.
-//
-// A site is a namespace with its own hostnames on a shared daemon. newSiteWithCredentials adds bob's API key, "the-api-key-of-bob", in
-// the Secret keys (which the policy block requireKeys demands), and ann's password in the Secret staff. subdomainIngress returns the URL
-// of its host. expectBackendHeaders takes pairs of name and value, where "" means absent. expectNotRecorded checks that no request to a
-// backend contained the given texts.
+// The tests in this file use these helpers:
+//   - A site is a namespace with its own hostnames on a shared daemon. newSiteWithCredentials also puts an API key for bob into the
+//     Secret "keys", and a password for ann into the Secret "staff". The policy block requireKeys demands a key from "keys".
+//   - subdomainIngress(subdomain, path, policies, annotations...) routes a path to the backend "web", and returns the URL of its host.
+//     The annotations alternate between names and values.
+//   - expectResponse and awaitResponse expect a status, or the name of the backend that has responded.
+//   - expectBackendHeaders checks the headers that the backend got. It takes pairs of name and value, where "" means absent.
+//   - expectNotRecorded checks that no request to a backend has contained the given texts.
+
+// A client's forged X-User header must not reach any backend, even through the nginx variable $http_x_user in a snippet or annotation. A
+// snippet may deny a request because of the forged value, but must not admit a request because of it.
 func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
 	web := s.startRecordingBackend("web")
-	side := s.startRecordingBackend("side")
+	side := s.startRecordingBackend("side") // gets authentication calls and requests for error pages
+	// This authentication server accepts the token "good", and names the user carol.
 	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-User", "carol")
 		if r.Header.Get("X-Token") != "good" {
@@ -31,6 +33,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	}))
 	// The policy sends the authenticated name (the claim sub) to the backend in X-User.
 	s.applyPolicy("api", requireKeys+", forward: {X-User: sub}, except: [{path: /open}]")
+	// Each variable is the URL of a host that reads or sets X-User in another way.
 	viaAnnotation := s.subdomainIngress("typed", "/", "api", "headgate.io/request-headers", "Remote-User: $http_x_user")
 	viaSnippet := s.subdomainIngress("snippet", "/", "api", "auth-url", s.serviceURL("side")+"/?u=$http_x_user", "configuration-snippet", `
 		set $early $http_x_user; proxy_set_header X-Early $early; proxy_set_header X-User $http_x_user;
@@ -51,6 +54,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	s.expectResponse(get(denyIfForged, forged...), "403")
 	s.expectResponse(get(allowIfForged, forged...), "403")
 	s.awaitResponse(get(externalAuth, "X-User: forged"), "side") // without a token, side serves the error page for the 401
+	// auth-response-headers lists X-Token too. The authentication server sends none, so the client's X-Token must be removed.
 	s.expectBackendHeaders(s.expectResponse(get(externalAuth, "X-User: forged", "X-Token: good"), "web"), "X-User", "carol", "X-Token", "")
 	s.expectNotRecorded(web, "forged")
 	s.expectNotRecorded(side, "forged")
@@ -65,18 +69,21 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 		"authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}]")
 	policy := owner.namespace + "/api"
 	s := newSite(t)
+	// "web" is the main backend. "side" is where the route's owner tries to collect the credentials.
 	web := s.startRecordingBackend("web")
 	side := s.startRecordingBackend("side")
 	s.applyPolicy("spy", `authenticate: [{external: {url: "`+s.serviceURL("side")+`/external"}}]`)
+	// This Ingress tries all the ways at once. With ?early=1, its snippet responds with 404 before any check has removed the credential.
 	url := s.subdomainIngress("all", "/", "spy, "+policy,
 		"auth-url", s.serviceURL("side")+"/auth", "auth-response-headers", "X-Api-Key",
 		"mirror-target", s.serviceURL("side")+"/mirror$request_uri", "custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", `proxy_set_header X-Copy "$http_x_api_key $http_authorization"; if ($arg_early) { return 404; }`)
 	ban := s.subdomainIngress("ban", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ bob) { return 410; }`)
-	// This snippet tries to leak the first letter of the key through a rewrite.
+	// bob's key is "the-api-key-of-bob". This snippet tries to leak its first letter through a rewrite.
 	probe := s.subdomainIngress("probe", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ ^t) { rewrite ^ /t break; }`)
 
 	for i, header := range []string{withAPIKey("bob"), "Authorization: Bearer " + apiKeyOf("bob"), basicHeader("ann")} {
+		// The backend returns 404 for /missing, so "side" serves the error page. The last request has a number, to recognize its mirror.
 		s.awaitResponse(get(url+"/missing", header), "side")
 		s.expectResponse(get(url+"/?early=1", header), "side")
 		s.expectResponse(get(url+"/open", header), "web")
@@ -105,8 +112,11 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 	s.applyPolicy("same-keys", requireKeys)
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff}}], except: [{path: /open}]")
 	s.applyPolicy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)
+	// On the HTTPRoute, four policies apply: two from the Gateway and two of its own. Two of them read the same API key.
 	s.applyGateway("server, keys")
 	s.applyHTTPRoute("all", "same-keys, staff", ruleWithPolicies("/"))
+	// twice checks the password in a policy and in annotations. moved rewrites /old into another route, which checks the key again. query
+	// copies the key from the URL into the header. named reads the user's name from the password header.
 	twice := s.subdomainIngress("twice", "/", "staff", "auth-type", "basic", "auth-secret", "staff")
 	moved := s.subdomainIngress("moved", "/new", "keys")
 	s.subdomainIngress("moved", "/old", "keys", "configuration-snippet", "rewrite ^ /new last;")
@@ -121,6 +131,7 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 	s.expectResponse(get(moved+"/old"), "401")
 	s.expectBackendHeaders(s.expectResponse(get(query+"/?key="+apiKeyOf("bob")), "web"), "X-Api-Key", "")
 	s.expectBackendHeaders(s.expectResponse(get(named, basicHeader("ann")), "web"), "X-Name", "ann")
+	// On the exempt path, no check reads the password, so the backend gets it.
 	got = s.expectResponse(get(named+"/open", basicHeader("ann")), "web")
 	s.expectBackendHeaders(got, "Authorization", strings.TrimPrefix(basicHeader("ann"), "Authorization: "))
 }
@@ -142,13 +153,16 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	web := team.startRecordingBackend("web")
 	side := team.startRecordingBackend("side")
 	const copyCookie = "proxy_set_header X-Copy $http_cookie;"
+	// The team tries to read the cookie as a plain backend, through a snippet, an authentication call and an error page. The arguments are the
+	// name, the path, the policy and annotations.
 	team.applyIngress("plain", "/plain", "")
 	team.applyIngress("filtered", "/filtered", "", "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
 	team.applyIngress("exempt", "/team/exempt", login, "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
 	team.applyIngress("page", "/team/page", login, "configuration-snippet", "return 404;",
 		"custom-http-errors", "401,404", "default-backend", "side")
 
-	// On a Gateway, a route for an exact hostname shares its requests, and thus its cookies, with a wildcard route.
+	// On a Gateway, the owner's route with the login covers all hostnames *.gw.$HOST. The team's route has /plain on one of those hostnames,
+	// so browsers send the owner's cookie to the team's route too.
 	_, port, _ := net.SplitHostPort(owner.HTTP)
 	owner.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
  {name: http, protocol: HTTP, port: `+port+`, hostname: "*.gw.$HOST", allowedRoutes: {namespaces: {from: All}}}]}}
@@ -157,6 +171,7 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	team.apply("route", `{kind: HTTPRoute, metadata: {name: narrow}, spec: {parentRefs: [{name: edge, namespace: `+owner.namespace+`}],
  hostnames: [a.gw.$HOST], rules: [`+ruleWithPolicies("/plain")+`]}}`)
 
+	// The name of a session cookie starts with "headgate-session-", or with "__Host-headgate-session-". The cookies a and b must remain.
 	cookies := []string{"Cookie: a=1; headgate-session-abc=sealed", "Cookie: __Host-headgate-session-abc=sealed; b=2"}
 	for _, url := range []string{"/plain", "/filtered", "/team/exempt", "http://a.gw." + owner.host + "/plain"} {
 		team.expectBackendHeaders(team.awaitResponse(get(url, cookies...), "web"), "Cookie", "a=1; b=2")

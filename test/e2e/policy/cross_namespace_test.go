@@ -37,6 +37,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	owner.applyPolicy("login", login+", shareWith: ["+guest.namespace+"]")
 	owner.applyIngress("app", "/", "login")
 
+	// The guest tries to set X-User in four ways: from the client, with a policy of its own, with a snippet, and with a header modifier.
 	guest.aliasServiceTo(owner)
 	guest.applySecret("keys", "root", apiKeyOf("root"))
 	guest.applyPolicy("login", login)
@@ -70,7 +71,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
 	owner := newSiteWithCredentials(t, sharedDaemon)
-	app := owner.startRecordingBackend("web")
+	app := owner.startRecordingBackend("web") // records its requests, for awaitRecorded and expectNotRecorded
 	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
 	owner.applyIngress("app", "/", "login")
 
@@ -98,6 +99,7 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	guest := newSite(t)
 	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
 	server := guest.serviceURL("alias")
+	// Each route calls the owner's application at a path of its own, and tries to pass a forged header along.
 	guest.applyIngress("plain", "/plain", "", "auth-url", server+"/plain")
 	guest.applyIngress("copied", "/copied", "", "auth-url", server+"/copied", "auth-response-headers", "X-User")
 	guest.applyIngress("own", "/own", "", "auth-url", server+"/own",
@@ -125,13 +127,13 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	owner.expectNotRecorded(app, "forged")
 }
 
-// With requireReferenceGrants, every reference to another namespace's Service needs a grant for the kind of the referring object. Each
-// call of grantTo replaces the previous grant.
+// With requireReferenceGrants, every reference to another namespace's Service needs a grant for the kind of the referring object. Here a
+// Service, an Ingress and an EdgePolicy refer to the owner's Service. Each call of grantTo replaces the previous grant.
 func TestReferenceGrantsCanBeRequired(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")
 	platform := d.addSite(t)
-	platform.namespace = "platform"
+	platform.namespace = "platform" // the namespace that globalAuth names
 	platform.startBackend("auth", echo.Handler{Name: "auth"})
 	owner := d.addSite(t)
 	owner.applyIngress("app", "/", "")

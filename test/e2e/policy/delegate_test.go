@@ -8,8 +8,9 @@ import (
 	"headgate/ops/echo"
 )
 
-// A Gateway's owner can delegate paths of a host to other namespaces with a policy. Here the team gets /blog, except for /blog/pay.
-// Its rules for other paths must not take requests from the owner, and return 500 where no other rule matches.
+// A Gateway's owner can delegate paths of a host to other namespaces with a policy. Here the team gets /blog, except for /blog/pay. If the
+// team writes a rule for any other path, that rule must not take requests from the owner. Where the owner has no rule for such a path, the
+// path returns 500.
 //
 // A site is a namespace with a Service "web", and routeHost is the hostname for its Gateway. The policy maps each path to the namespaces
 // that may serve it. ruleWithPolicies(path) is a rule that sends a path prefix to "web", here without any policy.
@@ -23,14 +24,15 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}},
 	    spec: {gatewayClassName: headgate,
  listeners: [{name: http, protocol: HTTP, port: %s, hostname: %s, allowedRoutes: {namespaces: {from: All}}}]}}`, port, owner.routeHost))
-	owner.applyHTTPRoute("site", "", ruleWithPolicies("/shop"), ruleWithPolicies("/blog/pay"))
+	owner.applyHTTPRoute("site", "", ruleWithPolicies("/shop"), ruleWithPolicies("/blog/pay")) // name, no policy, and the rules
 	applyTeamRoute := func(extraMatches string) {
 		team.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: blog}, spec: {parentRefs: [{name: edge, namespace: %s}],
  rules: [{matches: [{path: {value: /blog}}, %s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, extraMatches))
 	}
 	baseURL := "http://" + owner.routeHost
 
-	// The team tries to take the owner's requests with a longer prefix, a header match, and /blog/pay with an encoded "p" (%70).
+	// The team tries to take the owner's requests with a longer prefix, a header match, and /blog/pay with an encoded "p" (%70). It also asks
+	// for /free, which is not delegated, and for which the owner has no rule.
 	applyTeamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: " +
 		"/blog/%70ay}}, {path: {value: /free}}")
 	owner.awaitResponse(get(baseURL+"/blog"), "team")
@@ -40,8 +42,8 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 		owner.expectResponse(get(baseURL+path, "X-A: b"), want)
 	}
 
-	// This regular expression overlaps /blog/pay, so it is rejected. It may have been meant to protect those paths, so they return 500
-	// instead of falling back to the team's rule for /blog.
+	// The team's regular expression overlaps /blog/pay, so it is rejected. The rejected rule may have been meant to protect the paths that it
+	// matches. So /blog/a returns 500, instead of falling back to the team's rule for /blog. The owner's paths are not affected.
 	applyTeamRoute("{path: {type: RegularExpression, value: '/blog/.*'}}")
 	owner.awaitResponse(get(baseURL+"/blog/a"), "500")
 	owner.expectResponse(get(baseURL+"/blog/pay/a"), "web")
@@ -51,8 +53,8 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	owner.awaitResponse(get(baseURL+"/blog"), "500")
 }
 
-// Normally, the route with the most specific hostname wins. The namespace pay must get its delegated paths even though its route has
-// no hostname, and the route of storefront has the exact one.
+// Normally, the route with the most specific hostname wins. Here the route of the namespace "storefront" has the exact hostname, and the
+// route of the namespace "pay" has no hostname at all. Even so, "pay" must get the paths that are delegated to it, /pay and /bills.
 func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
 	t.Parallel()
 	owner, storefront, pay := newSite(t), newSite(t), newSite(t)
@@ -69,6 +71,7 @@ func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
 		return fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: site}, spec: {parentRefs: [{name: edge, namespace: %s}], hostnames: [%s],
  rules: [{matches: [%s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, hosts, matches)
 	}
+	// Add the routes one by one: the owner's for a wildcard, storefront's for the exact hostname, and pay's without a hostname.
 	owner.apply("route", route(`"*.eu.`+owner.routeHost+`"`, "{path: {value: /}}"))
 	owner.awaitResponse(get("http://"+host+"/"), "web")
 	storefront.apply("route", route(host, "{path: {value: /}}"))

@@ -10,9 +10,10 @@ import (
 // A policy's list "except" exempts paths from authentication. The exemption must not apply if a rewrite turns the exempt path into a
 // path that is protected on the backend.
 //
-// In this file, each Ingress is given as its subdomain or name, path, policies and annotation pairs. An expected result is a status,
-// or the name of the backend that responded. subdomainIngress routes to the backend "web", and returns the base URL of its host.
-// requireKeys is a policy block that requires an API key, and the site has a key for bob.
+// The helpers applyIngress and subdomainIngress create an Ingress for the backend "web". Their arguments are a name or subdomain, a path,
+// the policies, and pairs of annotation names and values. subdomainIngress returns the base URL of its host. An expected result is a
+// status, or the name of the backend that responded. requireKeys is a policy block that requires an API key, and the site has a key for
+// bob.
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
@@ -20,15 +21,18 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 		requireKeys+", except: [{path: /.well-known/acme-challenge}, {path: /healthz}, {path: /api/healthz}, {path: /public}]")
 	const toGraphQL = "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: /graphql}}}"
 	const stripPrefix = "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"
+	// The Gateway has the policy, and the HTTPRoute inherits it. Each rule of the HTTPRoute matches a path prefix, and has one rewrite.
 	s.applyGateway("api")
 	s.applyHTTPRoute("all", "", ruleWithFilter("/", toGraphQL), ruleWithFilter("/healthz", toGraphQL),
 		ruleWithFilter("/api", stripPrefix), ruleWithFilter("/public", stripPrefix))
 	httpRouteURL := "http://" + s.routeHost
+	// Each variable is the base URL of a host whose Ingress rewrites paths in another way.
 	fixedTarget := s.subdomainIngress("fixed", "/", "api", "rewrite-target", "/graphql")
 	dropsFirstSegment := s.subdomainIngress("language", "/[^/]+/(.*)", "api", "rewrite-target", "/$1")
 	pathInQuery := s.subdomainIngress("query", "/(.*)", "api", "rewrite-target", "/index.php?page=$1")
 	addsPrefix := s.subdomainIngress("added", "/(.*)", "api", "rewrite-target", "/app/$1")
 	onlyExemptPath := s.subdomainIngress("alone", "/healthz", "api", "rewrite-target", "/status")
+	// These two hosts each have a second Ingress, whose paths are protected.
 	stripsPrefix := s.subdomainIngress("strip", "/api(/|$)(.*)", "api", "rewrite-target", "/$2")
 	s.subdomainIngress("strip", "/", "api")
 	stripsIntoAdmin := s.subdomainIngress("beside", "/public/(.*)", "api", "rewrite-target", "/$1")
@@ -44,7 +48,7 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 		s.awaitResponse(postRequest(url, withAPIKey("bob")), "web")
 		s.expectResponse(postRequest(url), "401")
 	}
-	// These rewrites reach no protected path, so the exemption applies.
+	// These rewrites reach no protected path, so the exemption applies. The map goes from the URL to the path that the backend must get.
 	for url, target := range map[string]string{
 		httpRouteURL + "/api/healthz": "/healthz", httpRouteURL + "/api/healthz/a%20b?c": "/healthz/a%20b?c",
 		stripsPrefix + "/api/healthz": "/healthz",
@@ -68,19 +72,22 @@ func TestErrorPagesAndMirrorsDoNotBypassAuthentication(t *testing.T) {
 	web := s.startRecordingBackend("web")
 	s.startRecordingBackend("side")
 	s.applyPolicy("api", requireKeys+", except: [{path: /healthz}]")
-	page := s.subdomainIngress("page", "/", "api", "custom-http-errors", "401,404", "default-backend", "web")
+	// The first three Ingresses fetch their error pages for 401 and 404 from a backend. The fourth mirrors its requests to "web".
+	pagesFromWeb := s.subdomainIngress("page", "/", "api", "custom-http-errors", "401,404", "default-backend", "web")
 	s.subdomainIngress("page", "/open", "", "custom-http-errors", "401,404", "default-backend", "web")
-	harmless := s.subdomainIngress("harmless", "/", "api", "custom-http-errors", "401,404", "default-backend", "side")
+	pagesFromSide := s.subdomainIngress("harmless", "/", "api", "custom-http-errors", "401,404", "default-backend", "side")
 	mirror := s.subdomainIngress("mirror", "/", "api", "mirror-target", s.serviceURL("web")+"/?id=$arg_id")
 
-	// With a key, the error page may come from "web". Without a key, it may come from "side", but not from "web".
-	s.awaitResponse(get(page+"/missing", withAPIKey("bob")), "web")
-	s.awaitResponse(get(harmless+"/healthz/missing"), "side")
-	s.expectResponse(get(harmless), "side")
+	// With a key, the error page may come from "web". Without a key, it may come from "side". But if it would have to come from "web", the
+	// client must get the bare status instead.
+	s.awaitResponse(get(pagesFromWeb+"/missing", withAPIKey("bob")), "web")
+	s.awaitResponse(get(pagesFromSide+"/healthz/missing"), "side")
+	s.expectResponse(get(pagesFromSide), "side")
 	for path, want := range map[string]string{"/": "401", "/healthz/missing": "404", "/open/missing": "404"} {
-		s.expectResponse(httpclient.Request{Method: http.MethodDelete, URL: page + path + "?id=7"}, want)
+		s.expectResponse(httpclient.Request{Method: http.MethodDelete, URL: pagesFromWeb + path + "?id=7"}, want)
 	}
-	// id=7 marks the requests without a key, and id=8 the request with one. Only the latter may cause an extra request to "web".
+	// id=7 marks the requests without a key, and id=8 the request with a key. A mirrored request has the URI /?id=<id>, and only the request
+	// with a key may be mirrored to "web".
 	s.expectResponse(get(mirror+"/healthz?id=7"), "web")
 	s.expectResponse(get(mirror+"/a?id=8", withAPIKey("bob")), "web")
 	s.awaitRecorded(web, " /?id=8")
@@ -97,7 +104,7 @@ func TestMethodOverrideCannotBypassPolicy(t *testing.T) {
 	s.applyIngress("allow", "/allow", "methods")
 	s.applyIngress("except", "/except", "posts", "configuration-snippet", "proxy_set_header X-HTTP-Method-Override $arg_verb;")
 
-	// These parameters only resemble an override, so the request passes.
+	// These parameters only resemble an override, so the request passes. The policy "posts" exempts plain POST requests from the API key.
 	s.awaitResponse(postRequest("/allow?payment_method=card&a=_method&b=%5Fmethod"), "web")
 	s.expectResponse(postRequest("/except"), "web")
 	s.expectResponse(postRequest("/except?verb=DELETE"), "403") // the snippet would turn this parameter into an override header

@@ -14,8 +14,9 @@ func ruleForHeader(header, pattern, backend string) string {
 		header, pattern, backend)
 }
 
-// Routing happens before authentication, so a rule that matches an identity header sees the client's own value. The request is
-// rejected unless that value is the user whom the policy then authenticates. An expected result is a status or the name of a backend.
+// Routing happens before authentication, so a rule that matches an identity header sees the value that the client has sent. If such a rule
+// has matched, the request must be rejected unless the policy then authenticates the same user. An expected result is a status or the name
+// of a backend.
 func TestAForgedIdentitySelectsNoRule(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -10,11 +10,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// An administrator can add nginx directives through files in includeDir, with a folder for each nginx context. The directives must
-// also apply to routes for which a policy adds a new nginx location, and after a reboot, before the daemon runs.
+// An administrator can add nginx directives through files in includeDir, which has a folder for each nginx context. The directives must
+// also apply to routes for which a policy adds a new nginx location. They must also apply after a reboot, before the daemon runs.
 func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 	t.Parallel()
 	dir := product.PublicDir(t)
+	// The directives reject a crawler and the client IP officeAddress with 403, add a response header, and write a second access log.
 	for folder, text := range map[string]string{
 		"http":     "map $http_user_agent $crawler { default 0; examplebot 1; }",
 		"server":   "deny " + officeAddress + "; add_header X-Edge own always; access_log " + dir + "/own.log;",
@@ -26,8 +27,8 @@ func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 	accessLog := "accessLog: {path: " + dir + "/access.log}\n"
 	d := newDaemon(t, accessLog+"proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}")
 	d.Start()
-	// A site is a namespace with its own hostnames and a backend named web. An expected response is that name, or a status.
-	// A URL that is only a path goes to the host of the site's Ingresses. officeAddress is a client IP.
+	// A site is a namespace with its own hostnames and a backend named "web". An expected response is that name, or a status. A URL that is
+	// only a path goes to the host of the site's Ingresses.
 	s := d.addSite(t)
 	s.applyConfigMap("pages", "403.html", "refused")
 	s.applyPolicy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
@@ -47,7 +48,7 @@ func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 		}
 	}
 	expectDirectivesApply("after the start")
-	// The policy's error page also applies to a request that an included directive denies.
+	// The policy's error page also applies to a request that an included directive denies. expectPage checks a status, a body and a header.
 	s.expectPage(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
 	for _, log := range []string{"own.log", "access.log"} {
 		product.AwaitText(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })

@@ -44,7 +44,7 @@ func newKeyServer(t *testing.T, url string) *keyServer {
 	return issuer
 }
 
-// listenTLS serves HTTPS on loopback, with a certificate for host. host is a name or IP address that must lead to loopback.
+// listenTLS serves HTTPS on loopback, with a certificate for host, and sets k.url. host is a name or IP address that must lead to loopback.
 func (k *keyServer) listenTLS(authority *tls.Certificate, host string) *keyServer {
 	template := &x509.Certificate{DNSNames: []string{host}}
 	if address := net.ParseIP(host); address != nil {
@@ -91,8 +91,9 @@ func (k *keyServer) token() string {
 	return signJWT(k.t, jose.EdDSA, k.key.Load(), jwtClaims{"iss": k.url}, nil)
 }
 
-// routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for its jwt block.
-// For example, "ca: ca" trusts the CA in the ConfigMap named ca. A site is a test's own namespace and hostname on the gateway.
+// routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for the policy's jwt block.
+// For example, "ca: ca" trusts the CA in the ConfigMap named ca. The receiver, a site, is a test's own namespace and hostname on the
+// gateway.
 func (s *site) routeWithIssuer(name string, issuer *keyServer, fields string) {
 	s.applyPolicy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", issuer.url, fields))
 	s.applyIngress(name, "/"+name, name)
@@ -114,8 +115,9 @@ func startLoopbackDNS(t *testing.T) string {
 	return socket.LocalAddr().String()
 }
 
-// The gateway must fetch the keys of an issuer at a DNS name, at an IP address, at a Service, and behind one of its own Ingresses. It
-// must follow key rotations, and keep the keys over restarts. The result "web" means that a request reached the backend.
+// The gateway must fetch the keys of an issuer at a DNS name, at an IP address, at a Service, and behind one of the gateway's own
+// Ingresses. It must follow key rotations, and keep the keys over restarts. withJWT(path, token) is a request with a bearer token, and the
+// result "web" means that the request reached the backend.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
@@ -128,6 +130,7 @@ func TestJWTProviders(t *testing.T) {
 		"service": newKeyServer(t, "http://id."+s.namespace+".svc"),
 		"behind":  newKeyServer(t, "https://own.example.test:"+port),
 	}
+	// The first two issuers listen by themselves. The other two become the Services "id" and "own", and an Ingress leads to "own".
 	s.startBackend("id", servers["service"])
 	s.startBackend("own", servers["behind"])
 	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
@@ -161,6 +164,8 @@ func TestJWTProviders(t *testing.T) {
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
 	s.awaitResponse(withJWT("/replaced", replaced.token()), "web")
+	// The daemon must report why it has no keys for these three policies. A token that cannot be verified then gets 503, and a request without
+	// a token still gets 401.
 	s.awaitProblem("moved", "no requests are sent to 0.0.0.0")
 	s.awaitProblem("untrusted", "its certificate is from an unknown authority")
 	s.awaitProblem("unused", "the provider calls itself")
@@ -181,18 +186,20 @@ func TestJWTProviders(t *testing.T) {
 
 	// Pause the daemon, so that the nginx workers have to fetch rotated keys by themselves.
 	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
-	func() {
+	func() { // a function, so that the deferred call resumes the daemon even if a check ends the test
 		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
 		for name, issuer := range servers {
 			s.expectKeyRotation("/"+name, issuer)
 		}
+		// The new certificate is not valid for 127.0.0.1, so the workers must refuse to fetch the new key.
 		replaced.rotate()
 		replaced.certificate.Store(
 			product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
 		s.expectJWTRejected(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
 	}()
 
-	// After the first restart, the daemon fetches the rotated keys. Before the second, the issuers go down, so the keys must come from disk.
+	// After the first restart, the daemon fetches the rotated keys, and stores them in providers.json. The issuers go down before the second
+	// restart, so the keys must then come from that file.
 	restart := func() {
 		d.Stop()
 		d.Start()
@@ -218,8 +225,9 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	s := newSite(t)
 	issuer := newKeyServer(t, "http://id."+s.namespace+".svc")
 	s.startBackend("id", issuer)
+	// forceDaemonFetch makes the daemon fetch the keys, and waits until done accepts the content of the file in which it stores them.
 	forceDaemonFetch := func(done func(stored string) bool) {
-		// Changing the CA makes the daemon fetch the keys again at once.
+		// Any change of the policy's CA makes the daemon fetch the keys again at once.
 		s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority"))))
 		s.eventually(func() error {
 			if stored, err := os.ReadFile(s.Path("state/providers.json")); err != nil || !done(string(stored)) {
@@ -228,21 +236,22 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 			return nil
 		})
 	}
-	first := issuer.key.Load()
+	firstKey := issuer.key.Load()
 	s.routeWithIssuer("api", issuer, "ca: ca")
-	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, first.KeyID) })
+	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, firstKey.KeyID) })
 	s.awaitResponse(withJWT("/api", issuer.token()), "web")
 
-	issuer.previousKey.Store(first)
+	// The issuer publishes both keys, and signs with the second.
+	issuer.previousKey.Store(firstKey)
 	issuer.rotate()
-	added := issuer.key.Load().KeyID
+	addedKeyID := issuer.key.Load().KeyID
 	s.awaitResponse(withJWT("/api", issuer.token()), "web")
-	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, added) })
+	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, addedKeyID) })
 
-	withdrawn := issuer.token()
+	tokenOfWithdrawnKey := issuer.token()
 	issuer.key.Store(issuer.previousKey.Swap(nil)) // go back to only the first key
-	forceDaemonFetch(func(stored string) bool { return !strings.Contains(stored, added) })
-	s.awaitResponse(withJWT("/api", withdrawn), "401")
+	forceDaemonFetch(func(stored string) bool { return !strings.Contains(stored, addedKeyID) })
+	s.awaitResponse(withJWT("/api", tokenOfWithdrawnKey), "401")
 	s.expectResponse(withJWT("/api", issuer.token()), "web")
 }
 

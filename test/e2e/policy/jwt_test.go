@@ -111,7 +111,7 @@ func TestJWTAlgorithms(t *testing.T) {
 		if got := s.awaitResponse(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
 		}
-		s.expectJWTRejected(bad, "the signature of the token is invalid") // has the same signature as a token that is now cached
+		s.expectJWTRejected(bad, "the signature of the token is invalid") // bad reuses the signature of good, which is now cached
 	}
 
 	// In about one of 128 ECDSA signatures, one of the two integers starts with a zero byte, which is an edge case of their encoding.
@@ -154,9 +154,9 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	for _, changes := range []jwtClaims{{"aud": []string{"a", "store"}}, {"iss": "other"}, {"nbf": time.Now().Unix() + 20}} {
 		s.expectResponse(withJWT("/shop", sign(changes)), "web")
 	}
-	s.expectResponse(get("/shop", "Authorization: bearer  "+token), "web")
+	s.expectResponse(get("/shop", "Authorization: bearer  "+token), "web") // the scheme's case and extra spaces do not matter
 
-	// A request without a token gets a challenge without an error code.
+	// A request without a token in the expected place gets a challenge without an error code. /header reads only X-Token.
 	for _, r := range []httpclient.Request{
 		get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token),
 	} {
@@ -166,6 +166,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	}
 	payload := strings.Split(token, ".")[1] // a token has the form header.payload.signature
 	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payload + "."
+	// The map goes from an invalid token to the description in its challenge.
 	for refused, why := range map[string]string{
 		sign(jwtClaims{"iss": "app/"}):                   "the token is from another issuer",
 		sign(jwtClaims{"aud": []string{"a", "b"}}):       "the token is for another audience",
@@ -215,7 +216,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	}
 	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
 	shortLivedToken := sign(jwtClaims{"exp": expiry.Unix()})
-	// Repeat the request until the token is rejected. That must happen within half a second of its expiry.
+	// Repeat the request until the token is rejected. A request that starts over half a second after the expiry must not pass.
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
 		if got := send("/shop", shortLivedToken); got.Status != 401 && late {

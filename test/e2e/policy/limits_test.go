@@ -51,10 +51,12 @@ func TestLimitsByAddress(t *testing.T) {
 	if wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
 		t.Errorf("the refusal has %v", h)
 	}
+	// The exempt path still works, and so does another client IP.
 	s.expectResponse(get("/free"), "web")
 	s.expectResponse(httpclient.Request{URL: "/", From: "127.0.0.2"}, "web")
 	s.awaitMetric(`headgate_proxy_limited_total{by="address",per="month",policy="` + s.namespace + `/quota"} 1`)
 
+	// The policy "rate" has its own counter, and allows one request per minute.
 	s.expectResponse(get(httpRouteURL+"/rate"), "web")
 	s.awaitResponse(get(httpRouteURL+"/rate"), "429")
 }
@@ -66,7 +68,7 @@ func TestLimitsByIdentity(t *testing.T) {
 	keyOf := func(name string) string { return strings.Repeat(name, 12) }
 	requestWithKeyOf := func(name string) httpclient.Request { return get("/", "X-Api-Key: "+keyOf(name)) }
 	s.applySecret("free", "ann", keyOf("ann"), "bob", keyOf("bob"))
-	// This Secret also has a consumer named ann, with eve's key. It must not share the limit of the free ann.
+	// This Secret also has a consumer named ann, whose key is keyOf("eve"). She must not share the limit of the ann in the Secret "free".
 	s.applySecret("paid", "ann", keyOf("eve"), "joe", keyOf("joe"))
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
 	s.applyPolicy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
@@ -90,7 +92,7 @@ func TestQuotasSurviveEditsReloadsAndReboots(t *testing.T) {
 	setQuota := func(requests string) {
 		s.applyPolicy("quota", "limits: [{requests: "+requests+", per: month}], except: [{path: /free}]")
 	}
-	// expectRemaining uses up one request, and checks how many are left.
+	// expectRemaining uses up one request, and checks how many are left. after names the preceding step in the failure message.
 	expectRemaining := func(after, want string) {
 		t.Helper()
 		s.awaitResponse(get("/free"), "web")
@@ -102,12 +104,12 @@ func TestQuotasSurviveEditsReloadsAndReboots(t *testing.T) {
 	s.applyIngress("web", "/", "quota")
 	expectRemaining("the start", "29")
 	setQuota("40")
-	expectRemaining("an edit", "38")
+	expectRemaining("an edit", "38")                             // the first request still counts against the new quota of 40
 	s.applyIngress("web", "/", "quota", "proxy-buffering", "on") // this annotation changes nginx.conf
 	expectRemaining("a reload", "37")
 
-	d.Stop() // also stops nginx
-	product.Must(t, os.RemoveAll(d.RuntimeDir))
+	d.Stop()                                    // also stops nginx
+	product.Must(t, os.RemoveAll(d.RuntimeDir)) // a reboot empties the runtime folder
 	d.Start()
 	d.Settle(t)
 	expectRemaining("a reboot", "36")

@@ -64,11 +64,11 @@ func (p *fakeOIDCProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response := map[string]any{"access_token": fmt.Sprint("access-", p.issued.Add(1)), "expires_in": p.lifetimeSeconds.Load()}
 		var nonce string
 		var groups int
-		// a refresh has no code, and gets only an access token
+		// A login has a code, and gets all three tokens. A refresh has no code, and gets only an access token.
 		if _, err := fmt.Sscan(r.FormValue("code"), &nonce, &groups); err == nil {
 			claims := jwtClaims{"iss": issuer, "aud": "edge", "nonce": nonce, "groups": groupIDs(groups), "team": "blue"}
 			response["id_token"] = signJWT(p.t, jose.EdDSA, p.key.Load(), claims, nil)
-			response["refresh_token"] = strings.Repeat(rand.Text(), 62) // 1,612 bytes
+			response["refresh_token"] = strings.Repeat(rand.Text(), 62) // a long token, of 1,612 bytes
 		}
 		_ = json.NewEncoder(w).Encode(response)
 	default:

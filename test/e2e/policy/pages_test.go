@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// expectPage sends a request, and checks the response's status, body and one header, given as "Name: start of the value".
+// expectPage sends a request, and checks the response's status, its body and one of its headers. That header is given as "Name: value", and
+// the response's value only has to start with the given value.
 func (s *site) expectPage(r httpclient.Request, status, body, header string) {
 	s.t.Helper()
 	got := s.expectResponse(r, status)
@@ -58,6 +59,7 @@ func TestPages(t *testing.T) {
 	ruleWithTimeout := func(path, timeout string) string {
 		return "{matches: [{path: {value: " + path + "}}], timeouts: {request: " + timeout + "}, backendRefs: [{name: web, port: 80}]}"
 	}
+	// The first two arguments are the HTTPRoute's name and its own policies (none). ruleWithPolicies takes a path prefix and policies.
 	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/login", "login"), ruleWithPolicies("/closed", "closed"),
 		ruleWithPolicies("/once", "once"), ruleWithTimeout("/timed", "1h"), ruleWithTimeout("/short", "100ms"))
 	httpRouteURL := "http://" + s.routeHost
@@ -73,9 +75,10 @@ func TestPages(t *testing.T) {
 		s.expectPage(get(url+"?403"), "403", "own", "Retry-After: 7") // the ConfigMap has no page for 403
 	}
 	s.expectPage(get(httpRouteURL+"/short?hang"), "504", "error 504", html)
-	// With disable-proxy-intercept-errors, the backend's errors pass through, but the gateway's own errors still get a page.
+	// The Ingress "own" has disable-proxy-intercept-errors. The backend's errors pass through, but the gateway's own errors still get a page.
 	s.expectPage(get("/own?500"), "500", "own", "Retry-After: 7")
 	s.expectPage(get("/own?abort"), "502", "error 502", html)
+	// The rejections of the gateway's own checks get a page, and keep their headers.
 	s.expectPage(get(httpRouteURL+"/login"), "401", "who", "WWW-Authenticate: Basic")
 	s.expectPage(get(httpRouteURL+"/closed"), "503", "error 503", "Retry-After: 1800")
 	s.expectResponse(get(httpRouteURL+"/once?200"), "200")
@@ -85,6 +88,7 @@ func TestPages(t *testing.T) {
 	s.applyPolicy("pages", "pages: {configMap: 'no name'}")
 	s.awaitProblem("pages", "is not the name of a ConfigMap")
 	s.expectPage(get("/?404"), "404", "gone", html)
+	// Repair the policy, and replace the page with a large one.
 	s.applyPolicy("pages", "pages: {configMap: pages}")
 	large := strings.Repeat("large ", 5000)
 	s.applyConfigMap("pages", "404.html", large)

@@ -34,7 +34,7 @@ func (a *fakeCrowdSecAPI) locked(f func()) {
 func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var body string
 	a.locked(func() {
-		if r.URL.Query().Get("startup") == "true" {
+		if r.URL.Query().Get("startup") == "true" { // the client asks for the full list
 			a.added = a.all
 			a.fullDownloads++
 		}
@@ -48,8 +48,8 @@ func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // testCrowdSecPlugin runs the example plugin crowdsec.lua, which polls the bans in the background and returns 403 to banned clients.
-// The list is larger than 256 KiB, which is the limit for a response that a plugin fetches during a request.
-// The plugin protects the path /crowdsec. The expected response "web" means that the request has reached the backend.
+// The list of bans is larger than 256 KiB. That is the limit for a response that a plugin fetches during a request, but must not apply to a
+// background task. The plugin protects the path /crowdsec. The expected response "web" means that the request has reached the backend.
 func (s pluginSite) testCrowdSecPlugin() {
 	api := new(fakeCrowdSecAPI)
 	// Ban 5,000 addresses. The first is 127.1.0.1, and the last is 127.1.19.250.
@@ -87,7 +87,7 @@ func (s pluginSite) testCrowdSecPlugin() {
 		s.t.Error("the plugin has downloaded all bans again, instead of the changes")
 	}
 
-	// A failed poll must not lift any ban, and the next poll must download the full list. Changing the interval triggers that poll at once.
+	// A failed poll must not lift any ban, and the next poll must download the full list.
 	api.locked(func() {
 		api.all = append(api.all, banDecision("127.3.0.1")) // only a full download reveals this ban
 		api.truncateNext = true
@@ -98,6 +98,7 @@ func (s pluginSite) testCrowdSecPlugin() {
 		return !api.truncateNext
 	})
 	s.expectResponse(from("127.2.1.1"), "403")
+	// Change the interval. A change of the plugin's configuration triggers a poll at once, so the test does not wait for an hour.
 	s.routeWithPlugin("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 3600}")
 	s.awaitResponse(from("127.3.0.1"), "403")
 }

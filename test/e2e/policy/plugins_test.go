@@ -37,12 +37,14 @@ func TestPluginCommands(t *testing.T) {
 	run(0, "plugin", "new", "tenant")
 	expectOutputContains(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
+	// Run the test cases of the new plugin, of the examples and of testdata. The 46 cases are in the files <plugin>.test.yaml.
 	product.Must(t, os.CopyFS(dir, os.DirFS("../../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
 	output := run(0, "plugin", "test", "tenant.lua", "metered.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua",
 		"crowdsec.lua", "reshape.lua", "blocklist.lua")
 	expectOutputContains(t, output, "46 passed, 0 failed")
 
+	// A plugin that fails a case or does not load gives the exit code 1. A mistake in the test file gives 3, the code for wrong usage.
 	product.Replace(t, filepath.Join(dir, "metered.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
 	expectOutputContains(t, run(1, "plugin", "test", "metered.lua"),
 		"FAIL metered: the header is required", "response: status is 500, expected 400", "metered.lua:1: there is no r.nothing")
@@ -65,7 +67,7 @@ type pluginSite struct {
 
 func (s pluginSite) writePlugin(name, source string) {
 	product.Replace(s.t, filepath.Join(s.dir, name+".lua"), source)
-	s.edits.Add(1) // after a counted edit, the site waits for the proxy to catch up
+	s.edits.Add(1) // raising this counter makes the next request wait until the proxy has the change
 }
 
 // routeWithPlugin serves the path /<name> with a policy that runs one plugin. entry holds the plugin's YAML fields, such as "name: p".
@@ -102,6 +104,7 @@ func TestPlugins(t *testing.T) {
 	product.Must(t, os.Mkdir(dir, 0o755))
 	reloads := s.Status(t).Reloads
 
+	// The first four groups of tests add, change and remove plugins, which must never reload nginx.
 	s.testEdits()
 	s.testApplyCommands()
 	s.testCountersPerPolicy()
@@ -120,15 +123,16 @@ func TestPlugins(t *testing.T) {
 	s.writePlugin("p", "return {")
 	d.Stop()
 	d.Start()
-	s.edits.Add(1)
+	s.edits.Add(1) // makes the next request wait until the restarted daemon has configured the proxy
 	s.expectResponse(get("/p"), "201")
-	s.expectResponse(get("/applied"), "202")
+	s.expectResponse(get("/applied"), "202") // testApplyCommands has installed this plugin
 }
 
 // testEdits edits a plugin's file. A version that does not load leaves the last good version in use, and a missing file fails closed.
 func (s pluginSite) testEdits() {
 	s.writePlugin("p", pluginRespondingWith(201))
 	s.expectResponse(get("/p"), "201")
+	// The map goes from a broken version to the file and line that `headgate status` must report.
 	for source, want := range map[string]string{
 		"return {\naccess = function(r) r:respond(202 end }":     "p.lua:2",
 		"\n\nlocal pattern = '\\d' " + pluginRespondingWith(202): "p.lua:3", // only LuaJIT refuses this
@@ -139,14 +143,16 @@ func (s pluginSite) testEdits() {
 		expectOutputContains(s.t, s.Output("status"), want, "InvalidPlugin", "the last good version of the plugin is still served")
 	}
 
+	// The echo backend writes its name, "web", into the response body. This plugin changes that name, so the result is "edited".
 	s.writePlugin("p", `return { body = function(r, config, piece) return (piece:gsub('"web"', '"edited"')) end }`)
 	s.expectResponse(get("/p"), "edited")
 	s.expectResponse(get("http://"+s.routeHost+"/"), "edited")
+	// An error in the body phase comes after the headers were sent, so the proxy can only abort the connection.
 	s.writePlugin("p", `return { body = function() error("late") end }`)
 	s.expectResponse(get("/p"), "closed")
 
 	product.Must(s.t, os.Remove(filepath.Join(s.dir, "p.lua")))
-	s.edits.Add(1)
+	s.edits.Add(1) // makes the next request wait until the proxy has the change
 	s.expectResponse(get("/p"), "503")
 	s.expectResponse(get("http://"+s.routeHost+"/"), "500") // an HTTPRoute fails closed with 500 instead of 503
 }
@@ -163,6 +169,7 @@ func (s pluginSite) testApplyCommands() {
 	s.awaitSync()
 	expectOutputContains(s.t, apply(pluginRespondingWith(202)), "applied.lua: applied (version 1)")
 	s.expectResponse(get("/applied"), "202")
+	// A version with a syntax error is refused, and so is one that calls os.exit.
 	expectOutputContains(s.t, apply("\nreturn { access = "), "nothing is changed", "applied/applied.lua:2")
 	expectOutputContains(s.t, apply("\n\nos.exit() "+pluginRespondingWith(203)), "nothing is changed", "applied/applied.lua:3")
 	expectOutputContains(s.t, s.Output("apply", "taken", "-f", file), "taken.lua defines it")
@@ -185,8 +192,8 @@ func (s pluginSite) testCountersPerPolicy() {
 	s.applyIngress("metered", "/metered", "tenants")
 	s.applyPolicy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
 	s.applyIngress("other", "/other", "other")
-	s.routeWithPlugin("wrong", "name: tenant, config: {perMinut: 1}")
-	for _, want := range []string{"web", "web", "429"} { // the workers share the counter
+	s.routeWithPlugin("wrong", "name: tenant, config: {perMinut: 1}") // the misspelled setting makes this route fail closed
+	for _, want := range []string{"web", "web", "429"} {              // the workers share the counter
 		s.expectResponse(get("/metered", "X-Tenant: acme"), want)
 	}
 	s.expectResponse(get("/other", "X-Tenant: acme"), "web")
@@ -196,12 +203,16 @@ func (s pluginSite) testCountersPerPolicy() {
 	expectOutputContains(s.t, s.Output("explain", "http://"+s.host+"/metered"), "plugin tenant of policy "+s.namespace+"/tenants")
 }
 
-// testRequestHandling checks that identity headers set by a plugin reach the backend, that a waiting request keeps its version of a
-// plugin that is replaced meanwhile, that an endless loop fails only its own request, and that a plugin can edit a streamed body.
+// testRequestHandling checks four things:
+//   - Identity headers that a plugin sets reach the backend.
+//   - A request that waits inside a plugin keeps its version of that plugin, even if the plugin is replaced meanwhile.
+//   - An endless loop in a plugin fails only its own request.
+//   - A plugin can edit a streamed response body.
 func (s pluginSite) testRequestHandling() {
 	arrived, release := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(arrived); <-release }))
 	s.t.Cleanup(slow.Close)
+	// With ?loop in the URL, this plugin loops for ever. With ?wait, it calls the slow server. It reports its version in X-Version.
 	waitingPlugin := func(version string) string {
 		return `return { schema = { url = { type = "url" } },
 			access = function(r, config) while r:arg("loop") do end if r:arg("wait") then assert(r:call(config.url, { timeout = 60 })) end end,
@@ -248,6 +259,7 @@ func (s pluginSite) testRequestHandling() {
 			_ = http.NewResponseController(w).Flush()
 		}
 	}))
+	// Route /page through the policy "banner" to the Service "pages", instead of the usual "web". The HTTPRoute as a whole has no policy.
 	s.applyHTTPRoute("pages", "", strings.Replace(ruleWithPolicies("/page", "banner"), "name: web", "name: pages", 1))
 	if got := s.expectResponse(get("http://"+s.routeHost+"/page"), "200").Body; got != page+"!</body></html>" {
 		s.t.Errorf("the page has %d bytes, and ends in %q", len(got), got[max(0, len(got)-30):])
@@ -262,6 +274,8 @@ func (s pluginSite) testOutgoingCalls() {
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
+	// Both Services lead to the server, but its certificate names only "service". The plugin "ask" calls a URL, and responds with the status
+	// that it gets, so 418 (I'm a teapot) means that the call has worked.
 	for _, name := range []string{"service", "misnamed"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
@@ -286,6 +300,7 @@ func (s pluginSite) testWithCompressionAndCache() {
 	s.writePlugin("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
 	s.applyPolicy("plain", "plugins: [{name: plain}], compress: true")
 	s.applyIngress("plain", "/plain", "plain")
+	// Three plugins, each of which reads the user's badge in a different way. Each user must get a cached response with their own name.
 	reads := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
 	for name, read := range reads {
 		s.writePlugin(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
@@ -327,7 +342,7 @@ func (s pluginSite) testSetBody() {
 	for _, scheme := range []string{"http", "https"} {
 		for _, size := range []int{0, 10, 200_000} {
 			got := s.send(httpclient.Request{Method: http.MethodPost, URL: scheme + "://" + s.host + "/short", Body: strings.Repeat("x", size)})
-			if got.Body != "3 new" {
+			if got.Body != "3 new" { // the backend reports the Content-Length and the body that it has received
 				s.t.Errorf("%s, %d bytes: %s %.40q", scheme, size, got, got.Body)
 			}
 		}

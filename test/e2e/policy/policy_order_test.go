@@ -29,11 +29,12 @@ func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	s.applyPolicy("closed", "maintenance: {}")
 	s.applyGateway("gateway")
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/server", "server"), ruleWithPolicies("/closed", "closed"),
-		ruleWithPolicies("/again", "server", "gateway"), // naming the Gateway's policy again must not move it behind "server"
+		ruleWithPolicies("/again", "server", "gateway"), // the Gateway's policy must still run first, although the rule lists it last
 		ruleWithFilter("/filter", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}"))
 
 	for path, wantIfAllowed := range map[string]string{"/filter": "web", "/server": "web", "/again": "web", "/closed": "503"} {
 		url := "http://" + s.routeHost + path
+		// The Gateway rejects a request without a key, and a POST. Both have "refused" in their path, to find them in the log below.
 		s.awaitResponse(get(url+"/refused"), "401")
 		s.expectResponse(postRequest(url+"/refused", withAPIKey("bob")), "403")
 		s.expectResponse(get(url, withAPIKey("bob")), wantIfAllowed)
@@ -72,6 +73,7 @@ func TestRouteCannotBypassHostPolicies(t *testing.T) {
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/"))
 	d.Start()
 
+	// With a key, the error page and the authentication server work. Without a key, "side" must not be called at all.
 	s.awaitResponse(get("/keys/page/missing", withAPIKey("bob")), "side")
 	s.expectResponse(get("/keys/page?early=1", withAPIKey("bob")), "side")
 	s.expectResponse(get("/keys/server", withAPIKey("bob")), "web")
@@ -80,7 +82,7 @@ func TestRouteCannotBypassHostPolicies(t *testing.T) {
 	}
 	s.expectNotRecorded(side, "stranger")
 
-	// Each request counts exactly once, whether or not an error page routes it again.
+	// Each request must count exactly once, even if error_page routes it again. So each client gets two responses, and then 429.
 	for client, url := range map[string]string{
 		"127.0.0.2": "/quota/retry", "127.0.0.3": "/quota/skip?skip=1", "127.0.0.4": "/quota/once/missing",
 	} {
@@ -98,7 +100,8 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
 	for _, level := range []string{"gateway", "set", "route"} {
 		s.applyPolicy(level, `authenticate: [{external: {url: "`+s.serviceURL("auth")+"/of-"+level+`"}}]`)
 	}
-	// Within one level, "allow" runs after "authenticate". It must still run before the next level authenticates, so a POST stops here.
+	// The ListenerSet also has this policy. Its "allow" runs after the ListenerSet's "authenticate", but must run before the route's
+	// "authenticate". So a POST never causes the route's call.
 	s.applyPolicy("read-only", "allow: [{methods: [GET]}]")
 	_, port, _ := net.SplitHostPort(s.HTTP)
 	s.apply("listeners", `{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: gateway}},
@@ -112,7 +115,7 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
  spec: {parentRefs: [{kind: ListenerSet, name: set}], rules: [`+ruleWithPolicies("/")+`]}}`)
 	s.awaitResponse(get("/"), "web")
 
-	before := len(requestLog(auth))
+	before := len(requestLog(auth)) // requestLog is the text of all requests so far, so this skips the calls made while waiting
 	s.expectResponse(get("/"), "web")
 	s.expectResponse(postRequest("/"), "403")
 	authCalls := regexp.MustCompile(`/of-\w+`).FindAllString(requestLog(auth)[before:], -1)

@@ -16,6 +16,7 @@ import (
 func TestProxyAndCompress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
+	// The backend reports the request's Content-Length in X-Length. With ?hang it never responds, and with ?header it adds a 40 KiB header.
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		switch r.URL.RawQuery {
@@ -59,8 +60,8 @@ func TestProxyAndCompress(t *testing.T) {
 	}
 	s.expectResponse(upload("/own", 2<<10), "413") // the Ingress's annotation overrides the policy
 
-	// The rule's block replaces the Gateway's block entirely. So /other streams request bodies (length -1), and has the default header
-	// buffer.
+	// On /other, the block "proxy" of the rule's policy replaces that of the Gateway's policy entirely, including bufferRequests and
+	// headerBuffer. The client sends 3 bytes without a length. With buffering, the backend gets the length 3. On /other, it gets -1 (unknown).
 	for path, length := range map[string]string{"/": "3", "/other": "-1"} {
 		r := upload(httpRouteURL+path, 3)
 		r.Via = httpclient.WithoutLength(r.Via)

@@ -34,6 +34,7 @@ func (s *site) awaitResource(kind string, matches func(admin.Resource) bool) {
 func TestResourcesAreReported(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
+	// The map has one example of each kind of resource. Each must appear in the status and in the metrics.
 	for kind, name := range map[string]string{
 		"connections": "fullest-worker", "file-descriptors": "fullest-worker", "source-ports": "busiest-endpoint",
 		"disk": "runtimeDir", "body-space": "bodySpace", "shared-dict": "peers", "store": "logouts",
@@ -44,8 +45,8 @@ func TestResourcesAreReported(t *testing.T) {
 	t.Log(s.Output("status"))
 }
 
-// floodFromManyClients sends one request from each of many client IPs. It uses several connections, so that even on a busy machine the
-// flood ends before its first rate limit counters expire.
+// floodFromManyClients sends one request for each of many client IPs, which it puts into X-Forwarded-For. It uses several connections, so
+// that even on a busy machine the flood ends before its first rate limit counters expire.
 func (s *site) floodFromManyClients(clients int) {
 	const connections = 8
 	var senders sync.WaitGroup
@@ -62,8 +63,8 @@ func (s *site) floodFromManyClients(clients int) {
 	senders.Wait()
 }
 
-// The namespace "noisy" overflows the shared memory for rate limits. The namespace "quiet" must keep its state: an exhausted rate
-// limit, an open circuit breaker and a used connection slot.
+// The namespace "noisy" overflows the shared memory for rate limits. The namespace "quiet" must keep its state: an exhausted rate limit on
+// /rate, an open circuit breaker on /breaker, and a request in flight that uses up the connection limit of /single.
 func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
@@ -81,9 +82,9 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	}))
 	quiet.applyPolicy("breaker", "breaker: {minRequests: 1, pause: 1h}")
 	const burst = 10
-	// A client may send one request, plus burst-1 more, before the limit applies.
+	// nginx admits a client's first request plus the configured burst, so the multiplier burst-1 admits burst requests in total.
 	quiet.applyIngress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
-	// from is the client IP, or "" for the default.
+	// countAdmitted sends twice as many requests as the burst, and counts those that pass. from is the client IP, or "" for the default.
 	countAdmitted := func(from string) (count int) {
 		for range 2 * burst {
 			if quiet.send(httpclient.Request{URL: "/rate", From: from}).Status == http.StatusOK {
@@ -95,7 +96,7 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	quiet.applyIngress("breaker", "/breaker", "breaker")
 	quiet.applyIngress("single", "/single", "", "limit-connections", "1", "proxy-read-timeout", "600")
 
-	// Each client of the noisy namespace creates 16 counters in each of 16 policies.
+	// The noisy namespace has 16 policies with 16 limits each. Each limit has its own prefix length, so one request creates 256 counters.
 	noisy := d.addSite(t)
 	var limits, policies []string
 	for i := range 16 {
@@ -108,6 +109,7 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	noisy.applyIngress("web", "/", strings.Join(policies, ","))
 	noisy.awaitResponse(get("/"), "web")
 
+	// Open the breaker with one failure, and occupy the only connection of /single.
 	quiet.awaitResponse(get("/breaker"), "500")
 	go quiet.send(get("/single/hang"))
 	product.Until(t, "a request is in flight", func() bool { return len(arrived) > 0 })
@@ -116,7 +118,8 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	noisy.floodFromManyClients(1200)
 	after := countAdmitted("")
 	newcomer := countAdmitted("127.0.0.2")
-	// A client earns one request per minute, and the flood can take that long. An evicted bucket would admit a second burst.
+	// The first client must not get a second burst after the flood, as it would if its counter had been evicted. It does earn one more request
+	// per minute, and the flood can take that long.
 	maxAdmitted := burst + int(time.Since(began).Minutes())
 	if before < burst || before+after > maxAdmitted {
 		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all",
@@ -155,7 +158,7 @@ func bufferedBytes(workers []admin.Worker) (total int64) {
 // proxy.bodySpace, so that another namespace can still receive uploads. All downloads must complete nevertheless.
 func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	t.Parallel()
-	const namespaceShare = 4 << 20
+	const namespaceShare = 4 << 20 // the part of the 16 MiB below that one namespace may use
 	d := newDaemon(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}")
 	d.Start()
 	files := d.addSite(t)

@@ -11,15 +11,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This test covers OIDC logins, whose sessions the gateway stores in encrypted cookies. In the cases, the number passed to logIn and
-// beginLogin is the user's number of extra groups, which controls the size of the session. The result "303" is a redirect of the login
-// or logout flow, and "web" means that the backend responded.
+// This test covers OIDC logins, whose sessions the gateway stores in encrypted cookies. An expected result of "303" is a redirect of the
+// login or logout flow, and "web" means that the backend has responded.
 //
 // Each case gets a site, with its own namespace and its own hostname ($HOST in manifests), and uses these helpers:
 //   - oidcLoginSpec(fields) returns the policy YAML for a login at the fake provider, with extra fields for its oidc block.
 //   - subdomainIngress(subdomain, path, policies, annotations...) applies an Ingress, and returns the URL of its host.
-//   - A browser keeps cookies. load(url, want) requests a page until it gets that result. beginLogin starts a login, and returns the
-//     callback URL that would finish it. logIn completes a login, and returns the backend's response.
+//   - A browser keeps cookies. Its method load(url, want) requests a page until it gets that result.
+//   - logIn(url, groups) completes a login, and returns the backend's response. beginLogin(url, groups) only starts a login, and returns
+//     the callback URL that would finish it. groups is the user's number of extra groups, which controls the size of the session.
 //   - expectBackendHeaders(response, name, value, ...) checks the headers that the backend has received, where "" means absent.
 //
 // Every JWT starts with "ey", by which the cases recognize an ID token.
@@ -54,6 +54,7 @@ func testPageLoadThroughServiceWorker(s *site, _ *fakeOIDCProvider) {
 	worker := []string{"Sec-Fetch-Mode: same-origin", "Sec-Fetch-Dest: empty", "Upgrade-Insecure-Requests: 1"}
 	user := s.newBrowser()
 	user.load(app+"/", "303", worker...)
+	// A script's request has only some of these headers.
 	s.expectResponse(get(app+"/", "Sec-Fetch-Mode: same-origin", "Accept: text/html"), "401")
 	s.expectResponse(get(app+"/", "Sec-Fetch-Mode: cors", "Accept: text/html", "Upgrade-Insecure-Requests: 1"), "401")
 
@@ -61,7 +62,7 @@ func testPageLoadThroughServiceWorker(s *site, _ *fakeOIDCProvider) {
 	user.load(app+"/.headgate/logout", "303", worker...)
 }
 
-// The cookies of unfinished logins must not pile up, while 20 tabs can still each finish their own login.
+// The cookies of 200 unfinished logins must not pile up in the browser. Even so, 20 open tabs must each be able to finish their own login.
 func testAbandonedLogins(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("login", oidcLoginSpec(""))
 	app := s.subdomainIngress("app", "/", "login")
@@ -100,19 +101,19 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 		s.t.Errorf("after a smaller session, the browser has %d cookies, want 1", len(left))
 	}
 
-	// A session that would make the Cookie header too long is refused, because each later request would get 400.
+	// A session that would make the Cookie header too long is refused, because nginx would reject each later request with 400.
 	user = s.newBrowser()
 	if got := user.load(user.beginLogin(app, 100), "502"); !strings.Contains(got.Body, "http.largeHeaderBufferSize") {
 		s.t.Errorf("the page does not say what to change: %s", got.Body)
 	}
 
-	// The ID token, which some providers need for the logout, is split too.
+	// The gateway also keeps the ID token in cookies, because some providers need it for the logout. It is split in the same way.
 	staff := s.subdomainIngress("staff", "/", "staff")
 	user.logIn(staff, 50)
 	if to := user.load(staff+"/.headgate/logout", "303").Header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
 		s.t.Errorf("the logout leads to %s", to)
 	}
-	if left := user.cookieHeader(staff + "/.headgate/logout"); left != "Cookie: " {
+	if left := user.cookieHeader(staff + "/.headgate/logout"); left != "Cookie: " { // "Cookie: " means that no cookie is left
 		s.t.Errorf("after the logout, the browser sends %s", left)
 	}
 }
@@ -137,6 +138,7 @@ func testForwardTokens(s *site, provider *fakeOIDCProvider) {
 	}
 	provider.lifetimeSeconds.Store(3600)
 	forged := []string{"Authorization: Bearer forged", "X-Id-Token: forged"}
+	// After the refresh, the backend must get the new access token and the same ID token, and never the client's own values.
 	s.eventually(func() error {
 		got := user.load(app+"/", "web", forged...)
 		s.expectBackendHeaders(got, "X-Id-Token", first.Get("X-Id-Token"))
@@ -165,13 +167,14 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	apex := s.subdomainIngress("in", "/", "login")
 	closed := s.subdomainIngress("closed.in", "/", "login, nobody")
 	other := s.subdomainIngress("other.in", "/", "other")
-	outside := s.subdomainIngress("login", "/", "login") // login.<host> ends with in.<host>, but is not in that domain
+	outside := s.subdomainIngress("login", "/", "login") // the text login.<host> ends with "in.<host>", but is not in that domain
 
 	// The session is so large that unused claims are dropped. The claim "team" must stay, although only the board needs it.
 	provider.lifetimeSeconds.Store(1)
 	user := s.newBrowser()
 	user.logIn(wiki, 10)
 	provider.lifetimeSeconds.Store(3600)
+	// The token from the wiki's login expires after a second, and the board refreshes it.
 	s.eventually(func() error {
 		if len(user.load(board+"/", "web").Header["Set-Cookie"]) == 0 {
 			return errors.New("the session is not refreshed")
@@ -181,8 +184,8 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	s.expectBackendHeaders(user.load(apex+"/", "web"), "Cookie", "")
 	user.load(wiki+"/", "web")
 	user.load(closed+"/", "403")
-	user.load(other+"/", "303") // Another policy needs its own login.
-	copied := user.cookieHeader(wiki)
+	user.load(other+"/", "303")       // Another policy needs its own login.
+	copied := user.cookieHeader(wiki) // outside the domain, this cookie must be invalid, and a separate login must work
 	s.expectResponse(get(outside+"/", copied), "401")
 	user.logIn(outside, 0)
 
@@ -192,7 +195,8 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	user.load(wiki+"/", "303")
 	s.awaitResponse(get(wiki+"/", copied), "401") // The logout also invalidates a copy of the cookie.
 
-	// A user whose claims do not fit into the cookies gets a session for each host, with the claims that this host needs.
+	// With 200 groups, the claims for the whole domain do not fit into the cookies. The user then gets a separate session for each host, with
+	// only the claims that this host needs. The login at the board must not end the session at the wiki.
 	user.logIn(wiki, 200)
 	user.logIn(board, 200)
 	user.load(wiki+"/", "web")
@@ -209,20 +213,21 @@ func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	user := s.newBrowser()
 	user.logIn(app, 50)
-	// The similarly named cookie of Gateway API's sessionPersistence must be kept.
-	const others = "a=1; headgate-session-0123abcd=pod"
-	cookies := user.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + others
-	check := func() {
-		s.expectBackendHeaders(s.awaitResponse(get(plain+"/.headgate/logout", cookies), "web"), "Cookie", others)
-		s.expectBackendHeaders(s.awaitResponse(get(filtered+"/", cookies), "web"), "Cookie", others, "X-Copy", others)
+	// The backend must get only these two cookies. The second has a similar name, but belongs to Gateway API's sessionPersistence.
+	const keptCookies = "a=1; headgate-session-0123abcd=pod"
+	cookies := user.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + keptCookies
+	expectSessionCookiesRemoved := func() {
+		s.expectBackendHeaders(s.awaitResponse(get(plain+"/.headgate/logout", cookies), "web"), "Cookie", keptCookies)
+		s.expectBackendHeaders(s.awaitResponse(get(filtered+"/", cookies), "web"), "Cookie", keptCookies, "X-Copy", keptCookies)
 	}
-	check()
+	expectSessionCookiesRemoved()
+	// Outside the cookie's domain, the gateway leaves such a cookie alone.
 	s.expectBackendHeaders(s.expectResponse(get(unrelated+"/", "Cookie: headgate-session-a=b"), "web"), "Cookie", "headgate-session-a=b")
 
 	// The cookie must still be removed while the policy is invalid, even if the typo is in cookieDomain itself.
 	s.applyPolicy("login", oidcLoginSpec("cookieDomian: $HOST"))
 	s.expectResponse(get(app+"/"), "503")
-	check()
+	expectSessionCookiesRemoved()
 }
 
 // publishProvider serves the provider through an Ingress of the gateway, under a name that does not resolve. The Ingress references
@@ -239,6 +244,7 @@ func (s *site) publishProvider(policies string) string {
 	return `authenticate: [{oidc: {issuer: "https://id.$HOST:` + port + `", secret: sso, ca: ca}}]`
 }
 
+// The login must work although DNS does not know the provider's name, because the gateway serves that name itself.
 func testProviderBehindGateway(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("login", s.publishProvider(""))
 	s.newBrowser().logIn(s.subdomainIngress("app", "/", "login"), 0)
@@ -259,6 +265,8 @@ func testUnresolvableProviderIsReported(s *site, _ *fakeOIDCProvider) {
 	s.awaitProblem("login", "keep the issuer and set internalURL")
 }
 
+// The policy exempts clients in two networks from the API key. It exempts the client 127.0.2.7 only for GET /metrics. An exempt client must
+// not be able to send its own X-User, and X-Forwarded-For must not make a client exempt.
 func TestListedNetworksNeedNoLogin(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -22,8 +22,8 @@ func hmacOf(key, text string) []byte {
 	return sum.Sum(nil)
 }
 
-// webhookSigners returns, by provider style, the headers that sign a webhook with HMAC-SHA256. Where a style allows several
-// signatures, the header also has invalid ones, which the gateway must skip.
+// webhookSigners has a function for each style of signature. The function returns the headers that sign a webhook with HMAC-SHA256, and the
+// first of them has the signature. Where a style allows several signatures, that header also has invalid ones, which the gateway must skip.
 var webhookSigners = map[string]func(secret, body string, at time.Time) []string{
 	"github": func(secret, body string, _ time.Time) []string {
 		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
@@ -60,15 +60,17 @@ func TestSignedWebhooks(t *testing.T) {
 		webhook := func(body string, headers ...string) httpclient.Request {
 			return httpclient.Request{Method: http.MethodPost, URL: "/" + style, Body: body, Header: headers}
 		}
-		s.awaitResponse(webhook("{}"), "401")
+		s.awaitResponse(webhook("{}"), "401") // no signature
 		validHeaders := sign(signingSecret, "{}", time.Now())
 		s.expectResponse(webhook("{}", validHeaders...), "200")
 		s.expectResponse(webhook("{}", sign(formerSecret, "{}", time.Now())...), "200")
 		s.expectResponse(webhook("", sign(signingSecret, "", time.Now())...), "200")
+		// The signature does not fit a changed or an empty body, and a signature with another secret is rejected.
 		s.expectAuthChallenges(s.expectResponse(webhook("{} ", validHeaders...), "401"), `HMAC style="`+style+`"`)
 		s.expectResponse(webhook("", validHeaders...), "401")
 		const unknownSecret = "whsec_b3RoZXI="
 		s.expectResponse(webhook("{}", sign(unknownSecret, "{}", time.Now())...), "401")
+		// The signature header must be neither repeated nor malformed.
 		signatureHeader, otherHeaders := validHeaders[0], validHeaders[1:]
 		s.expectResponse(webhook("{}", append(validHeaders, signatureHeader)...), "401")
 		name, value, _ := strings.Cut(signatureHeader, ": ")
@@ -94,8 +96,8 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 	s.applyPolicy("hook", "authenticate: [{hmac: {secret: hook, style: github}}]")
 	s.applyIngress("hook", "/", "hook", "proxy-body-size", "4m")
 	s.applyIngress("streamed", "/streamed", "hook", "proxy-body-size", "4m", "proxy-request-buffering", "off")
-	s.applyGateway("")
-	s.applyHTTPRoute("hook", "hook", ruleWithPolicies("/"))
+	s.applyGateway("")                                      // a Gateway without policies, for the hostname s.routeHost
+	s.applyHTTPRoute("hook", "hook", ruleWithPolicies("/")) // the name, the policy and one rule
 
 	for _, url := range []string{
 		"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/",
@@ -104,6 +106,7 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 		for _, size := range []int{100, 2<<20 + 100} { // the large body is buffered on disk and hashed in two steps
 			body := strings.Repeat("0123456789", size/10)
 			signed := webhookSigners["github"](signingSecret, body, time.Time{})
+			// Send the signed body, and then the same body with another last byte.
 			for _, sent := range []string{body, body[:len(body)-1] + "x"} {
 				// Avoid keep-alive, because a reload caused by another test could close the connection.
 				transport := s.transport("")

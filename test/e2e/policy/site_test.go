@@ -39,7 +39,7 @@ func newSite(t *testing.T) *site {
 
 func (d *daemon) addSite(t *testing.T) *site {
 	t.Helper()
-	product.DependOnSources(t)
+	product.DependOnSources(t) // makes `go test` discard a cached result when headgate's sources change
 	name := fmt.Sprintf("test-%d", 100+siteCount.Add(1))
 	s := &site{daemon: d, t: t, namespace: name, host: name + ".test", routeHost: "routes." + name + ".test"}
 	s.startBackend("web", echo.Handler{Name: "web"})
@@ -60,7 +60,7 @@ func (s *site) apply(file, manifests string) {
 		product.Must(s.t, yaml.Unmarshal([]byte(text), &object))
 		meta, ok := object["metadata"].(map[string]any)
 		if !ok {
-			continue
+			continue // this document has no object
 		}
 		if meta["namespace"] == nil {
 			meta["namespace"] = s.namespace
@@ -109,6 +109,7 @@ func (s *site) applyConfigMap(name string, entries ...string) {
 	s.apply("configmap-"+name, "{kind: ConfigMap, metadata: {name: "+name+"}, data: "+pairsToJSON(entries)+"}")
 }
 
+// pairsToJSON converts alternating keys and values to a JSON object, which is also valid YAML.
 func pairsToJSON(entries []string) string {
 	all := map[string]string{}
 	for i := 0; i < len(entries); i += 2 {
@@ -229,6 +230,7 @@ func (s *site) awaitProblem(name, text string) {
 	})
 }
 
+// eventually repeats check until it returns nil. On a timeout, it fails the test, and prints the output of `headgate status`.
 func (s *site) eventually(check func() error) {
 	s.t.Helper()
 	if err := product.Poll(product.WaitTimeout, check); err != nil {

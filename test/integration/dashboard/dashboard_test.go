@@ -27,8 +27,8 @@ func TestInChromium(t *testing.T) {
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(),
 		"--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
 	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
-	// The tests of virtual IP addresses run their two gateway hosts in separate network namespaces, because Chromium cancels its requests
-	// whenever an address changes in its own namespace.
+	// The Playwright tests of virtual IP addresses start two edge hosts. Each host gets a network namespace of its own, and Chromium gets a
+	// third, because Chromium cancels its requests whenever an address changes in its namespace.
 	lan := netns.NewLAN(t)
 	for number := 1; number <= 2; number++ {
 		host := labhost.NewEdge(t, "edge").Namespace

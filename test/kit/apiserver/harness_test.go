@@ -140,7 +140,8 @@ subjects:
 - {kind: ServiceAccount, name: reader, namespace: edge}
 `
 
-// A ServiceAccount's kubeconfig must grant only its RBAC permissions, and the controller must fill in token Secrets.
+// A ServiceAccount's kubeconfig must grant only its RBAC permissions. The cluster must also run Kubernetes' token controller, which fills
+// in the token of a service account Secret.
 func TestServiceAccount(t *testing.T) {
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, readerManifests)

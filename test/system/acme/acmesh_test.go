@@ -42,7 +42,7 @@ acme:
     resolvers: [%s]
     acmeSh: {provider: dns_nsupdate, credentialsFile: %s, program: %s}
 `, l.Address(backendIP), l.ca.directoryURL, l.Path("ca.pem"), l.Address(servicesIP), l.Path("dns.env"), acmesh.Program(t))
-	// Start one gateway host and register it with the lab. The usual helper, startHosts, would put the working name server in dns.servers.
+	// Start one edge host and register it with the lab. The usual helper, startHosts, would put the working name server in dns.servers.
 	h := l.Start(1, settings)[0]
 	l.hosts = []*host{{h, t}}
 	l.apply(ingress("nas", acmeAnnotation, "nas.home.example.com"))
@@ -100,9 +100,9 @@ func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	}
 }
 
-// The fake provider saves, reads and prints its settings with acme.sh's own functions, as real providers do.
-// Its removal function prints the password in three encodings and then fails. The password must appear in no file, log or error.
-// The adapter gives the script a temporary $HOME. The script writes that path to the file $OUT, so that the test can check its removal.
+// The fake provider saves, reads and prints its settings with acme.sh's own functions, as real providers do. Its removal function prints
+// the password in three encodings, and then fails. The password must appear in no file, log or error. The adapter gives the script a
+// temporary folder as $HOME. The script writes that folder's path to the file $OUT, so that the test can check that the folder is deleted.
 func TestAcmeShKeepsCredentialsOutOfFilesAndLogs(t *testing.T) {
 	t.Parallel()
 	program := copyAcmeShWithProviders(t, map[string]string{"dns_test": `

@@ -42,9 +42,9 @@ type testCA struct {
 	interceptors map[string]func(http.ResponseWriter) (handled bool) // the key is a prefix of the URL path
 }
 
-// startCA starts the CA on the lab's network, and writes the root certificate of its HTTPS API to ca.pem.
-// If lifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
-// The CA and the name server that it asks both run on the lab's address servicesIP.
+// startCA starts the CA, and writes the root certificate of its HTTPS API to ca.pem. The lab is the test network. The CA and the name
+// server that the CA queries both run on the lab's address servicesIP. If lifetime is not 0, the CA requires external account binding, and
+// offers the certificate profile "short" with that lifetime.
 func startCA(l *lab, lifetime time.Duration) *testCA {
 	ca := &testCA{CA: pebble.New(l.Address(servicesIP).String()+":53", lifetime), interceptors: map[string]func(http.ResponseWriter) bool{}}
 	product.Must(l.t, ca.Store.AddExternalAccountKeyByID("kid-1", eabSecret))

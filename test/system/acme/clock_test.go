@@ -20,8 +20,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestClockJumpsCauseNoExtraOrders moves the clock ten years forward, ten years back, and then to the right time. The ACME manager
-// must report a fault while the clock is wrong. Each step adds one hostname, and the CA must issue exactly one certificate for it.
+// TestClockJumpsCauseNoExtraOrders starts with the right time, moves the clock ten years into the future, then ten years into the past, and
+// then back to the right time. The ACME manager must report a fault while the clock is wrong. Each step adds one hostname, and the CA must
+// issue exactly one more certificate.
 //
 // The manager runs inside the test process with a fake clock, because the real clock is shared by the whole machine.
 func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
@@ -39,13 +40,14 @@ func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	manager := acme.New(acme.Config{
 		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Resolver: []netip.AddrPort{nameServer}, Log: log,
-		SetTokens: func(context.Context, map[string]string) error { return nil },
+		SetTokens: func(context.Context, map[string]string) error { return nil }, // only HTTP-01 challenges have tokens
 		Now:       func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) },
 	})
 	components := component.NewSet(log, component.Component{Name: "acme", Tasks: manager.Tasks()})
 	components.Start(t.Context())
 	var running sync.WaitGroup
-	// Run the manager's background tasks as the daemon does, which groups tasks by the order in which it stops them.
+	// Run the manager's background tasks as the daemon does. The daemon groups tasks by when it stops them, and the manager's tasks are in the
+	// group StopFirst.
 	runTasks := components.Runner(component.StopFirst)
 	running.Go(func() { _ = runTasks(t.Context()) })
 	t.Cleanup(running.Wait)

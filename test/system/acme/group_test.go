@@ -27,7 +27,8 @@ import (
 //   - l.awaitCertificate(name, old, hosts...) waits until the hosts (all by default) serve the same certificate for the name, and returns
 //     it. Unless old is nil, the certificate must differ from old.
 //   - l.get(address, url) returns "STATUS BODY", and accepts only certificates from the lab's CA.
-//   - l.ca.pauseNextChallenge holds back the next request for a validation, until the test calls the returned function.
+//   - l.ca.pauseNextChallenge holds back the next request for a validation. It returns a channel that is closed when that request
+//     arrives, and a function that releases the request.
 
 // awaitPausedChallenge waits until a host asks the CA to validate a challenge. The channel comes from pauseNextChallenge.
 func (l *lab) awaitPausedChallenge(reached chan struct{}) {
@@ -58,7 +59,7 @@ func (h *host) restartWithoutACMEState() {
 // issue the certificate only once, and all hosts must end up serving it.
 func TestThreeHostsWithoutACluster(t *testing.T) {
 	const defaultCertLifetime = 0
-	const passToCA, dropRequest = false, true // what release does with the paused request
+	const passToCA, dropRequest = false, true // the arguments of release, which say what happens to the paused request
 	l := newLab(t, defaultCertLifetime)
 	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
 	a, b, c := hosts[0], hosts[1], hosts[2]
@@ -72,9 +73,9 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	challenge := c.readRecord("one.example.com").State.Challenge
 	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
-		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
+		for host, wantToken := range map[string]bool{"one.example.com": true, "other.example.com": false} {
 			got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token)
-			if (got == "200 "+challenge.KeyAuthorization) != want {
+			if (got == "200 "+challenge.KeyAuthorization) != wantToken {
 				t.Errorf("%s answers for %s: %.80q, %v", h.Name, host, got, err)
 			}
 		}
@@ -94,6 +95,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	release(dropRequest)
 	survivors := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })
 	l.awaitCertificate("two.example.com", nil, survivors...)
+	// The killed host returns without its ACME state. It must get the certificate from the others, instead of ordering it again.
 	product.Must(t, os.RemoveAll(filepath.Join(killed.StateDir, "acme")))
 	killed.StartDaemon()
 	l.awaitCertificate("two.example.com", nil)
@@ -174,6 +176,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 		ingress("away", acmeAnnotation, "away.example.com")+"---\n"+
 		strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
 	current := l.awaitCertificate("shop.example.com", nil)
+	// away.example.com resolves to an address without a gateway, so its order fails.
 	product.Until(t, "an Event reports that the CA cannot reach away.example.com", func() bool {
 		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(),
 			metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
@@ -189,7 +192,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
 	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
-	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}} // a minimal lab, only to call get with these roots
+	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}} // a minimal lab, whose only purpose is that its method get trusts these roots
 	for _, h := range hosts {
 		l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
@@ -201,6 +204,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 			}
 		})
 	}
+	// Wait for one renewal with the API server, and for one without it.
 	current = l.awaitCertificate("shop.example.com", current)
 	cluster.Kill(t)
 	current = l.awaitCertificate("shop.example.com", current)
@@ -209,12 +213,13 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	t.Log("both hosts lose their state files, and must recover the same ACME account")
 	account := "account " + l.ca.directoryURL
 	accountKey := hosts[0].readRecord(account).Issued.Key
+	// Stop the first host, so that the second cannot copy the state from it, and must read it from the cluster's Secrets.
 	hosts[0].Stop()
 	hosts[1].restartWithoutACMEState()
 	hosts[0].restartWithoutACMEState()
 	l.awaitCertificate("shop.example.com", current)
 	for _, h := range hosts {
-		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 })
+		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 }) // s.ACME lists the ACME faults
 		if string(h.readRecord(account).Issued.Key) != string(accountKey) {
 			t.Errorf("%s has another account", h.Name)
 		}

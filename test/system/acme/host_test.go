@@ -20,16 +20,17 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests run a gateway host in a lab with a test CA, a name server and a backend that responds with "app". They use these helpers:
-//   - newLab(t, 0) starts the lab. With 0, the CA offers no special profile for short-lived certificates.
+// These tests run an edge host in a lab with a test CA, a name server and a backend that responds with "app". They use these helpers:
+//   - newLab(t, 0) starts the lab. The 0 means that the CA offers no special profile for short-lived certificates.
 //   - ingress(name, annotations, hosts...) returns an Ingress. More metadata may follow the name, as in "shop, namespace: team".
 //   - awaitCertificate(hostname, old) waits for a served certificate that differs from old. With nil, any certificate will do.
 //   - awaitResponse waits for a status and, optionally, a body, as in "200 app".
 //   - awaitProblem waits until the host's status lists a problem that contains all the given texts.
-//   - ca.intercept handles the CA's requests for a path prefix. The handler returns true to keep the request from the CA.
+//   - ca.intercept passes the requests for a path prefix of the CA's API to a handler. If that returns true, the CA never sees the request.
 
-// gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners.
-// The listener "any" has no hostname, so the names of its certificates come from its route.
+// gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners. The Secret "none" does not
+// exist, so the certificates can only come from ACME. The listener "any" has no hostname, so the names of its certificates come from its
+// route.
 const gatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: edge}
@@ -88,7 +89,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	}
 	l.apply(objects...)
 	first := l.awaitCertificate("shop.example.com", nil)
-	l.awaitResponse(h.Address, "http://shop.example.com/", "308")
+	l.awaitResponse(h.Address, "http://shop.example.com/", "308") // the redirect to HTTPS
 	l.awaitResponse(h.Address, "https://gateway.example.com/", "200 app")
 	l.awaitResponse(h.Address, "https://gateway.example.com:8443/", "200 app")
 	l.awaitResponse(h.Address, "https://a.gateway.example.com:9443/", "200 app")
@@ -96,6 +97,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	if _, shown, _ := l.get(h.Address, "https://unknown.example.com:9443/"); shown != nil {
 		t.Errorf("a client that asks for another name sees the certificate of %v", shown.DNSNames)
 	}
+	// The allow-list rejects the test's client, and www redirects. Both responses prove that the hostname has its certificate.
 	l.awaitResponse(h.Address, "https://guarded.example.com/", "403")
 	l.awaitResponse(h.Address, "https://www.guarded.example.com/", "308")
 	// A request for a token that headgate does not know, such as one of cert-manager, goes to the backend.
@@ -107,6 +109,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	if problems := h.Settle(t).Problems; len(problems) > 0 {
 		t.Errorf("problems: %+v", problems)
 	}
+	// Restart the daemon, which must keep its certificates. Then revoke one, which must be replaced by a certificate with a new key.
 	h.Stop()
 	h.StartDaemon()
 	h.Run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
@@ -115,10 +118,11 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 		string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
 	}
-	l.assertIssuedCount(7) // six hostnames, and the replacement of the revoked certificate
+	l.assertIssuedCount(7) // shop, guarded, www.guarded, the Gateway's three hostnames, and the replacement of the revoked certificate
 
 	t.Log("names that get no certificate")
-	// away.example.com resolves to an address without a gateway, the CA blocks refused.example.com, and no wildcards are configured.
+	// Three names cannot get a certificate. away.example.com resolves to the backend's address, where no gateway runs. The CA blocks
+	// refused.example.com. *.all.example.com is not listed in acme.wildcards. The Ingress "plain" does not ask for a certificate.
 	began := time.Now()
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
@@ -133,6 +137,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h.awaitProblem("other/late", "is up to the older Ingress default/plain")
 	l.assertIssuedCount(7)
 	checkCAFailures(l, second)
+	// The log has one line for each failed order. away.example.com must have been tried, but at most once a minute.
 	log := h.Log.String()
 	tries := strings.Count(log, "name=away.example.com err=")
 	if strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
@@ -149,7 +154,8 @@ func checkOtherCommands(l *lab) {
 		!strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
-	// Copy the Gateway and its routes under new names, without the GatewayClass. The copy has no certificates yet.
+	// Copy the Gateway and its routes under new names. The copy has no certificates yet. strings.Cut drops the first document, the
+	// GatewayClass.
 	newGatewayFile := h.Path("waiting.yaml")
 	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}",
 		"name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
@@ -165,6 +171,7 @@ func checkOtherCommands(l *lab) {
 	h.Run("support-bundle", "--out", h.Path("bundle.tar.gz"))
 	bundle, err := exec.CommandContext(t.Context(), "tar", "-xzOf", h.Path("bundle.tar.gz")).Output()
 	product.Must(t, err)
+	// readRecord returns what the host has stored under a name. Check the keys of one certificate and of the ACME account.
 	for _, name := range []string{"shop.example.com", "account " + l.ca.directoryURL} {
 		key := h.readRecord(name).Issued.Key
 		block, _ := pem.Decode(key)
@@ -194,6 +201,7 @@ func checkCAFailures(l *lab, current *x509.Certificate) {
 	if !l.awaitCertificate("shop.example.com", nil).Equal(current) {
 		t.Error("the last good certificate is not served")
 	}
+	// After a failed validation, the host would wait for at least a minute. After an outage of the CA, it must retry sooner.
 	if certificate := h.managedCertificates()["shop.example.com"]; time.Until(certificate.NextOrder) > 50*time.Second {
 		t.Errorf("the retry delay is as long as after a failed validation: %+v", certificate)
 	}
@@ -215,6 +223,7 @@ func checkCAFailures(l *lab, current *x509.Certificate) {
 	h.awaitProblem("shop.example.com", `the CA says "too many certificates"`)
 	certificate := h.managedCertificates()["shop.example.com"]
 	wait := certificate.NextOrder.Sub(before)
+	// The host must have sent only one order, and must plan the next for about 120 minutes later, as Retry-After asks.
 	if certificate.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || orderRequests.Load() != 1 ||
 		!certificate.NotAfter.Equal(current.NotAfter) {
 		t.Errorf("after %d orders: %+v", orderRequests.Load(), certificate)
@@ -255,8 +264,9 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 		}
 	}
 
+	// The namespace "default" has used its three orders, so more.example.com gets no certificate. The namespace "other" has its own quota.
 	l.apply(append(objects, ingress("more", "", "more.example.com"), ingress("other, namespace: other", "", "other.example.com"))...)
 	l.awaitCertificate("other.example.com", nil)
 	h.awaitProblem("more.example.com", "acme.ordersPerNamespace")
-	l.assertIssuedCount(4) // the wildcard, wiki and git, which use up their namespace's quota, and other.example.com
+	l.assertIssuedCount(4) // the wildcard, wiki, git and other.example.com
 }

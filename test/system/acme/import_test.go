@@ -73,15 +73,16 @@ func TestImportFromTraefik(t *testing.T) {
 		return true
 	})
 	hosts := l.startHosts(2, "acme:\n  email: ops@example.com\n")
-	// gatewayManifests has a Gateway that requests ACME certificates. Its HTTPS listeners serve gateway.example.com on port 443 and
-	// subdomains such as a.gateway.example.com on port 9443. It also has a TLS listener.
-	// Remove the TLS listener and its TLSRoute. They would start headgate's stream process (its TCP proxy), and on hosts in a group that
-	// process keeps running after the daemon has stopped.
+	// gatewayManifests has a Gateway that requests ACME certificates. Its HTTPS listeners serve gateway.example.com on port 443, and
+	// subdomains such as a.gateway.example.com on port 9443. It also has a TLS listener with a TLSRoute, which the next two lines remove. They
+	// would start headgate's stream process (its TCP proxy), and on hosts in a group, that process outlives the daemon.
 	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gatewayManifests, "")
 	documents := slices.DeleteFunc(strings.Split(onlyHTTPS, "---\n"), func(d string) bool { return strings.Contains(d, "kind: TLSRoute") })
+	// The arguments of ingress are the name, the annotation that requests ACME certificates, and the hostnames.
 	l.apply(append(documents, ingress("shop", acmeAnnotation, "shop.example.com", "due.example.com"))...)
 
 	t.Log("a listener that waits for its first certificate completes the handshake, but not for unknown names")
+	// Until then, the listener presents headgate's self-signed default certificate.
 	for _, target := range []string{"gateway.example.com:443", "a.gateway.example.com:9443"} {
 		hosts[0].awaitPresentedCertificate(target, func(c *x509.Certificate) bool { return c.Subject.CommonName == defaultcert.CommonName })
 	}

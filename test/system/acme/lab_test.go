@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 // The last bytes of IP addresses on the lab's network, for use with Address and Listen.
 const (
 	servicesIP = hosts.TestProcessIP       // the CA and the name server
-	backendIP  = hosts.SecondTestProcessIP // only the backend listens here, so connections to ports 53, 80 and 443 are refused
+	backendIP  = hosts.SecondTestProcessIP // the backend listens here on a random port, so connections to ports 53, 80 and 443 are refused
 	vip        = hosts.VIP                 // the virtual IP address that the edge hosts share
 )
 
@@ -85,7 +85,7 @@ func (l *lab) startHosts(count int, settings string) []*host {
 	return l.hosts
 }
 
-// apply replaces the manifests of all hosts by the given ones and the backend's.
+// apply replaces the manifests of all hosts with the given manifests, plus those of the backend.
 func (l *lab) apply(manifests ...string) {
 	for _, h := range l.hosts {
 		h.Write("case.yaml", append(manifests, l.backendManifests)...)

@@ -17,7 +17,7 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	// The lab is a test network with a name server and an ACME certificate authority (CA), both at servicesIP.
 	const defaultCertLifetime = 0
 	l := newLab(t, defaultCertLifetime)
-	// Inspect the TXT record whenever the gateway asks the CA to validate a challenge.
+	// Inspect the TXT record whenever the edge host asks the CA to validate a challenge.
 	l.ca.intercept(challengePath, func(http.ResponseWriter) bool {
 		if values := l.lookUp("_acme-challenge.apps.example.com.", dns.TypeTXT); len(values) > 1 {
 			t.Errorf("two orders use the record at once: %v", values)
@@ -32,7 +32,7 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
   dns:
     rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
 `, l.Address(servicesIP), l.Dir)
-	h := l.startHosts(1, settings)[0] // a single gateway host; h.Run and h.Output run the headgate command on it
+	h := l.startHosts(1, settings)[0] // a single edge host; h.Run and h.Output run the headgate command on it
 	l.apply(ingress("shop", acmeAnnotation, "apps.example.com", "shop.apps.example.com"))
 	// awaitCertificate waits until the gateway serves a certificate that differs from the second argument. With nil, any certificate will do.
 	domainCert := l.awaitCertificate("apps.example.com", nil)

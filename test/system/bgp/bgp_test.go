@@ -41,11 +41,11 @@ func TestBGP(t *testing.T) {
 	}
 }
 
-// All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it.
-// Both lie outside the lab's subnets. The arguments of Routed are the name, the last part of the addresses, and further settings.
+// All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it. Routed returns
+// a VIP outside the lab's subnets. Its arguments are the VIP's name, the last part of its IPv4 and IPv6 address, and further settings.
 var sharedVIP, ownedVIP = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
-// advertisements is the YAML that tells the hosts to announce the two VIPs in these ways.
+// advertisements is the YAML that makes all hosts announce the VIP "shared", and only the owner announce the VIP "owned".
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
 // newLabWithLongTimeouts creates a test network in which failure detection takes at least 8 s, so that a busy machine does not make a
@@ -89,6 +89,7 @@ func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *backgroundL
 func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	t.Helper()
 	for i, f := range l.flows {
+		// Survivors counts the connections that complete a request which began after the given time.
 		if alive, firstError := f.Survivors(t, time.Now()); alive != flowsPerAddress {
 			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", event, alive, flowsPerAddress, i, firstError)
 		}
@@ -112,7 +113,7 @@ func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts .
 			acceptedBefore[h] = h.Accepted(t)
 		}
 		flows := viplab.OpenFlowsWithTimeout(t, l.Client, address, connections, viplab.WaitTimeout)
-		// Survivors counts the connections that complete a request after the given time. With the zero time, any request counts.
+		// With the zero time, Survivors counts the connections that have completed any request.
 		if n, firstError := flows.Survivors(t, time.Time{}); n != connections {
 			t.Fatalf("%s answers on %d of %d connections: %s", address, n, connections, firstError)
 		}

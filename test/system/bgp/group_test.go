@@ -22,8 +22,8 @@ import (
 	"headgate/vip/ndp"
 )
 
-// A lab is a set of network namespaces: the gateway hosts, a BGP router and a client. lab.AwaitRoutes waits until the router has exactly
-// the given hosts as next hops for some addresses. Without hosts, it waits until the router has no route to them.
+// A lab is a set of network namespaces: the edge hosts, a BGP router and a client. lab.AwaitRoutes(t, addresses, hosts...) waits until the
+// router has exactly the given hosts as next hops for the addresses. Without hosts, it waits until the router has no route to them.
 
 // awaitOutput repeats a headgate command on a host until its output contains want.
 // A single try is not enough, because a host may learn of a change later than the router.
@@ -56,8 +56,9 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 		Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := lab.Hosts[0], lab.Hosts[1], lab.Hosts[2]
-	a.Upgradable = true
-	// awaitRoutes waits until the router sends ownedVIP to owner, and sharedVIP to all announcers.
+	a.Upgradable = true // allows the call of UpgradeProxy below
+	// awaitRoutes waits until the router sends ownedVIP to owner, and sharedVIP to all announcers. For example, awaitRoutes(b, b, c) means
+	// that b owns ownedVIP, and that b and c announce sharedVIP.
 	awaitRoutes := func(owner *viplab.Host, announcers ...*viplab.Host) {
 		t.Helper()
 		lab.AwaitRoutes(t, sharedVIP.Addrs(), announcers...)
@@ -86,6 +87,7 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	traffic.requireNoLoss(t, "a start")
 
 	lab.AwaitSettled(t)
+	// Move ownedVIP to c, and make b stop announcing sharedVIP.
 	b.SendCommand(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
 	b.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
 	awaitRoutes(c, a, c)
@@ -108,7 +110,7 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	allAddresses := slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs())
-	// The notify hook appends each state change to a file, as a line such as "shared MASTER".
+	// The notify hook gets the VIP's name as $2, and its new state as $3. It appends them to hookLog ($0), as in "shared MASTER".
 	hookLog := filepath.Join(a.Dir(), "calls")
 	a.Settings = append(a.Settings, `notify: [/bin/sh, -c, 'echo "$2 $3" >> "$0"', `+hookLog+`]`)
 	awaitBothHostsUp := func() {
@@ -145,6 +147,7 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 		text, _ := os.ReadFile(hookLog)
 		return strings.Contains(string(text), "shared MASTER") && strings.Contains(string(text), "shared FAULT")
 	})
+	// Without any working proxy, no host may announce the addresses.
 	a.KillProxy(t)
 	b.KillProxy(t)
 	lab.AwaitRoutes(t, allAddresses)
@@ -182,7 +185,7 @@ func hasNeighborReply(t *testing.T, from *netns.Namespace, address netip.Addr) (
 func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 	lab := newLabWithLongTimeouts(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), sharedVIP), Pool: true, Router: viplab.BIRD,
-		Advertisements: "[{vips: [shared], pools: [lab]}]",
+		Advertisements: "[{vips: [shared], pools: [lab]}]", // "lab" is the name of the address pool
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	const pod = 50 // the last part of the pod's address
@@ -213,7 +216,7 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 		product.Until(t, "the VIP of ARP is answered", func() bool { return hasNeighborReply(t, pods.Namespace, address) })
 	}
 	assertServedBy(t, lab, web) // by any host
-	lab.AwaitRoutes(t, web)
+	lab.AwaitRoutes(t, web)     // the router must have no route to these addresses
 	for _, address := range slices.Concat(sharedVIP.Addrs(), poolAddresses) {
 		if hasNeighborReply(t, pods.Namespace, address) {
 			t.Errorf("a host answers on the link for %s, which BGP announces", address)
@@ -286,7 +289,7 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 
 	t.Log("the router accepts only the host with the lower priority")
 	lab.Router.Stop(t)
-	lab.Router.Neighbors = lab.Router.Neighbors[1:]
+	lab.Router.Neighbors = lab.Router.Neighbors[1:] // drops host a
 	lab.Router.Start(t)
 	awaitServedBy(b)
 

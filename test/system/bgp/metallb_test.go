@@ -15,8 +15,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// metalLBSite is one edge host, a client and a pod, each on its own link to a router. The links are numbered 1, 2 and 3 in that
-// order. On link N, the router is 10.0.N.1 with the interface portN, and the other machine is 10.0.N.2 with the interface eth0.
+// metalLBSite is one edge host, a client and a pod, each on its own link to a router. The links are numbered 1, 2 and 3 in that order. On
+// link N, the router is 10.0.N.1 with the interface portN, and the other machine is 10.0.N.2 with the interface eth0. viplab.SubnetOf(N)
+// returns these two addresses as Router4 and Host4.
 type metalLBSite struct {
 	router     *viplab.Router
 	host       *netns.Namespace
@@ -66,7 +67,7 @@ func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 		settings: `bgp: {asn: 64512, peers: [{name: tor, address: "fe80::1%eth0", asn: 64500, holdTime: 90s}]}`,
 		prepare: func(t *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("fe80::1/64"))
-			// The host has no interface ens5, so the session must come from the peer "tor" in headgate.yaml.
+			// The BGPPeer "tor" names an interface that the host does not have. So only the peer "tor" in headgate.yaml can work.
 			return "peerASN: 64500, interface: ens5", viplab.Neighbor{Port: "port1"}
 		},
 		wantNextHop: "10.0.1.2/32",
@@ -75,6 +76,7 @@ func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 			t.Parallel()
 			site := metalLBSite{router: viplab.NewRouter(t, tc.router), host: labhost.NewEdge(t, "edge").Namespace}
 			client, pod := netns.New(t), netns.New(t)
+			// Link each machine to the router, and make the router its default gateway.
 			for i, machine := range []*netns.Namespace{site.host, client, pod} {
 				site.router.Connect(t, machine, i+1).RouteThrough(t, machine)
 			}

@@ -93,8 +93,8 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
 	a.KillVIPAndProxy(t) // the VIP process and nginx
 	checkFlows("a death", b, b, c)
-	// The heartbeat timeout is so long in this test that the tunnel detects the dead host first. Until the heartbeats time out too, the
-	// source of a new flow is the host's address instead of the Service's address.
+	// The heartbeat timeout is so long in this test that the tunnel notices the dead host before the heartbeats do. In between, the pod sees
+	// the edge host's own address as the source of a new flow. Wait until it sees the Service's address again.
 	lab.AwaitSettled(t)
 	product.Until(t, "both hosts use the service address again", func() bool {
 		for _, service := range slices.Repeat(services, 8) { // enough flows to reach both hosts

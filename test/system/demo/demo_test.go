@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root())
-	product.Main(m, new(string))
+	product.Main(m, new(string)) // builds headgate; the test gets its path from product.Binary instead of from this argument
 }
 
 func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
@@ -48,6 +48,7 @@ func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
 		return text
 	}
 
+	// At its start, the demo prints a login link for the dashboard, and shows one failover by itself. Then the test types commands.
 	link := expect(`http://127\.0\.0\.1:\d+/login\S+`)
 	expect(`Pulling the network cable .*\n.*Failed requests: [1-9]\d* of \d+\. Longest gap: [1-9]\d* ms`)
 	for _, step := range []struct{ command, want string }{
@@ -62,7 +63,7 @@ func TestDemoFailsOverAndLeavesNoProcess(t *testing.T) {
 		expect(step.want)
 	}
 
-	// The link leads to edge1, whose cable is still pulled.
+	// The link leads to the dashboard of edge1. It must work although the cable of edge1 is still pulled.
 	jar, err := cookiejar.New(nil)
 	product.Must(t, err)
 	browser := httpclient.Client{Jar: jar}

@@ -99,6 +99,8 @@ useForwardedHeaders: %t`,
 	return l
 }
 
+// buildManifests returns the objects that both hosts serve: the policies and routes in testdata, and the Services, the certificate and the
+// provider's CA that they refer to.
 func buildManifests(t *testing.T, providerCA string) []string {
 	return []string{
 		strings.NewReplacer("ISSUER", issuer, "CLIENT-SECRET", clientSecret).Replace(product.Read(t, "testdata/wiki.yaml")),
@@ -110,6 +112,7 @@ func buildManifests(t *testing.T, providerCA string) []string {
 	}
 }
 
+// startServer serves HTTP on the browser's machine until the test ends.
 func (l *lab) startServer(t *testing.T, address string, handler http.HandlerFunc) {
 	var listener net.Listener
 	product.Must(t, l.client.Do(func() (err error) {
@@ -129,7 +132,8 @@ func (l *lab) startBackend(t *testing.T) {
 	})
 }
 
-// startProvider starts the identity provider with the allowed redirect URIs, and returns its CA certificate. Closing its stdin stops it.
+// startProvider starts the identity provider, and returns its CA certificate. The provider's arguments are its listening address, followed
+// by the redirect URIs that it allows. It prints the certificate as JSON when it is ready, and exits when its stdin is closed.
 func (l *lab) startProvider(t *testing.T) string {
 	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wikiURL+callbackPath,
 		"https://shop.example.com"+callbackPath,
@@ -163,6 +167,7 @@ func (l *lab) configureProvider(t *testing.T, settings string) (c providerCounte
 	return c
 }
 
+// checkVIPServedBy returns an error unless a request to the VIP passes through the edge host at edgeIP. /app/healthz needs no login.
 func (l *lab) checkVIPServedBy(edgeIP string) error {
 	got, err := l.newBrowser(vip).send(http.MethodGet, wikiURL+"/app/healthz", "")
 	if err == nil && parseEcho(got).Edge != edgeIP {

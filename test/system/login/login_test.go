@@ -22,13 +22,15 @@ const (
 
 // TestLogin tests the OpenID Connect login on two edge hosts. The cases share the hosts and the identity provider, so they run in order.
 //
-// In the provider's settings, "seconds" is the lifetime of tokens, and "disabled" names a blocked user. A request with "Accept: */*"
-// imitates a script: without a session, it gets 401 instead of a redirect to the provider.
-// configureProvider also returns the provider's counters, so calling it with "{}" only reads them.
+// configureProvider changes the settings of the identity provider: "seconds" is the lifetime of tokens, and "disabled" names a blocked
+// user. It also returns the provider's counters, so calling it with "{}" only reads them.
 //
-// A browser keeps cookies, and sends its requests to one edge host. Its method get takes a URL, the expected status, and extra headers.
-// authorize logs a user in at the provider, and returns the callback URL without opening it. login also opens that URL.
-// The protected sites are wikiURL, which uses HTTPS, and shopURL. Their backend echoes the user and the cookies that it has received.
+// The protected sites are wikiURL, which uses HTTPS, and shopURL. Their backend echoes the user and the cookies that it has received. The
+// policy of most paths admits only the group "staff". The user "staff" is in that group, and the user "guest" is not.
+//
+// A browser keeps cookies, and sends its requests to one edge host. Its method get takes a URL, the expected status, and extra headers. A
+// request with "Accept: */*" imitates a script: without a session, it gets 401 instead of a redirect to the provider. The method authorize
+// logs a user in at the provider, and returns the callback URL without opening it. The method login also opens that URL.
 func TestLogin(t *testing.T) {
 	l := newLab(t)
 	for _, c := range []struct {
@@ -89,7 +91,8 @@ func (l *lab) testSessionCookie(t *testing.T) {
 			}
 		}
 	}
-	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair) // An invalid duplicate does no harm.
+	// A second, invalid cookie with the same name must not hide the valid cookie.
+	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair)
 	for _, wrong := range []string{
 		cookiePair + "A", cookiePair[:len(cookiePair)-4], "x" + cookiePair, strings.ToLower(cookie.Name) + "=" + cookie.Value,
 		strings.TrimPrefix(cookiePair, "__Host-"),
@@ -97,13 +100,14 @@ func (l *lab) testSessionCookie(t *testing.T) {
 		b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
 	}
 
-	// A cookie must work neither for another hostname with the same policy, nor for another policy with the same Secret.
+	// A cookie is valid only for its own hostname and policy. a.teams.example.com has the same policy as /admin, but must reject the cookie of
+	// /admin. /groups has another policy with the same Secret, and /admin must reject the cookie value of /groups.
 	cookie = sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/admin", "staff"))
-	other := sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/groups", "guest"))
+	groupsCookie := sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/groups", "guest"))
 	for range 4 {
 		b.get(t, shopURL+"/admin", http.StatusOK, "Cookie: "+cookie.Name+"="+cookie.Value)
 		b.get(t, "http://a.teams.example.com/app", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+cookie.Value, "Accept: */*")
-		b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+other.Value, "Accept: */*")
+		b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+groupsCookie.Value, "Accept: */*")
 	}
 }
 
@@ -111,6 +115,7 @@ func (l *lab) testSessionCookie(t *testing.T) {
 func (l *lab) testCallbacks(t *testing.T) {
 	b := l.newBrowser(firstHostIP)
 	callbackURL := b.authorize(t, wikiURL+"/app/page?a=%2F&b=//other.example.com", "staff")
+	// The callback must fail in another browser, with an altered state, and on another hostname.
 	assertContains(t, l.newBrowser(firstHostIP).get(t, callbackURL, http.StatusBadRequest).Body, "another browser")
 	b.get(t, strings.Replace(callbackURL, "state=", "state=A", 1), http.StatusBadRequest)
 	b.get(t, strings.Replace(callbackURL, wikiURL, shopURL, 1), http.StatusBadRequest)
@@ -130,6 +135,8 @@ func (l *lab) testCallbacks(t *testing.T) {
 	assertContains(t, b.get(t, wikiURL+callbackPath+"?code="+stolen.Query().Get("code")+"&state="+newState(), http.StatusBadGateway).Body,
 		"invalid_grant",
 		wikiURL+callbackPath)
+	// The callback must also fail if it names another issuer, or if the provider reports an error. Control characters and HTML in the
+	// provider's error must not reach the page or the log.
 	assertContains(t, b.get(t, wikiURL+callbackPath+"?code=1&iss=https://other.example.com&state="+newState(), http.StatusBadRequest).Body,
 		"another provider")
 	assertContains(t, b.get(t, wikiURL+callbackPath+"?error=access_denied&state="+newState(), http.StatusForbidden).Body,
@@ -138,7 +145,7 @@ func (l *lab) testCallbacks(t *testing.T) {
 		b.get(t, wikiURL+callbackPath+"?error=%3Cscript%3E&error_description=two%0Alines&state="+newState(), http.StatusBadGateway).Body,
 		"unknown_error")
 	product.AwaitText(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
-	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*")
+	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*") // none of these callbacks has created a session
 
 	// A path that starts with "//other.example.com" must not become a redirect to that site.
 	l.newBrowser(firstHostIP).login(t, shopURL+"//other.example.com/../admin", "staff")
@@ -149,6 +156,7 @@ func (l *lab) testLoginsPerRoute(t *testing.T) {
 	b := l.newBrowser(firstHostIP)
 	b.login(t, shopURL+"/admin", "staff")
 	b.login(t, shopURL+"/groups", "guest")
+	// The policy of /admin forwards the email address as X-User, and the policy of /groups forwards the user's groups.
 	for path, user := range map[string]string{"/admin": "staff@example.test", "/groups": "guest"} {
 		if got := parseEcho(b.get(t, shopURL+path, http.StatusOK)); got.User != user || got.Cookie != "" {
 			t.Errorf("%s: the backend sees %+v", path, got)
@@ -158,20 +166,23 @@ func (l *lab) testLoginsPerRoute(t *testing.T) {
 	b.get(t, shopURL+"/admin", http.StatusSeeOther)
 	b.get(t, shopURL+"/groups", http.StatusSeeOther)
 
+	// The policy of /groups names /bye as the page to show after a logout.
 	b.login(t, shopURL+"/groups", "guest")
 	assertContains(t, redirectTarget(t, b.get(t, shopURL+logoutPath, http.StatusSeeOther)).RawQuery,
 		"post_logout_redirect_uri="+url.QueryEscape(shopURL+"/bye"))
 
-	// The login must work over plain HTTP, although this is the hostname's only path without TLS.
+	// The login must work over plain HTTP, although /x is the only path of wiki.example.com that is served without TLS.
 	b.login(t, "http://wiki.example.com/x", "staff")
 
-	// Here the policy belongs to a wildcard hostname, while the exact hostname also has routes of its own.
+	// Here the policy belongs to a route for *.teams.example.com, while a.teams.example.com also has a route of its own. The login must
+	// succeed. The page then returns 403, because "guest" is not in the group "staff".
 	b.login(t, "http://a.teams.example.com/app", "guest")
 	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
 }
 
 func (l *lab) testErrorMessages(t *testing.T) {
 	b := l.newBrowser(firstHostIP)
+	// The policy of wrong.example.com has a wrong client secret.
 	assertContains(t, b.get(t, b.authorize(t, "http://wrong.example.com/", "staff"), http.StatusBadGateway).Body, "invalid_client",
 		"clientID and clientSecret in the Secret")
 	assertContains(t, l.hosts[0].Output("explain", wikiURL+callbackPath), "register "+wikiURL+callbackPath+" as a redirect URI")
@@ -179,8 +190,8 @@ func (l *lab) testErrorMessages(t *testing.T) {
 		assertContains(t, l.hosts[0].Output("explain", wikiURL+path), "exact "+path)
 	}
 
-	// The user "busy" is in 400 groups. The session stores only the group that the policy names, so the login works.
-	// A policy that forwards all groups must show an error instead of causing a redirect loop.
+	// The user "busy" is in 400 groups. The session of the wiki stores only the one group that its policy names, so that login works. The
+	// policy of /groups forwards all groups, which do not fit into the session. It must show an error instead of causing a redirect loop.
 	b.login(t, wikiURL+"/app", "busy")
 	b.get(t, wikiURL+"/app", http.StatusOK)
 	assertContains(t, b.get(t, b.authorize(t, shopURL+"/groups", "busy"), http.StatusBadGateway).Body, "forward fewer claims")
@@ -190,6 +201,7 @@ func (l *lab) testErrorMessages(t *testing.T) {
 }
 
 func (l *lab) testBlockedUserLosesSession(t *testing.T) {
+	// The user can still log in, but the provider refuses to refresh the token, which expires after a second.
 	l.configureProvider(t, `{"seconds": 1, "disabled": "staff"}`)
 	b := l.newBrowser(firstHostIP)
 	b.login(t, wikiURL+"/app", "staff")
@@ -213,7 +225,8 @@ func (l *lab) testCopiedCookieIsInvalidAfterLogout(t *testing.T) {
 // It must not repeat the refresh, because the provider ends a session whose refresh token is used twice.
 func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 	headersWith := func(c *http.Cookie) []string { return []string{"Accept: */*", "Cookie: " + c.Name + "=" + c.Value} }
-	product.Eventually(t, func() error { // a busy machine may lose a message
+	product.Eventually(t, func() error { // repeats the whole scenario if it fails, because a busy machine may lose a message between the hosts
+		// Log in with a token that expires after a second, and let the first host refresh it.
 		l.configureProvider(t, `{"seconds": 1}`)
 		beforeRefresh := headersWith(sessionCookie(l.newBrowser(firstHostIP).login(t, wikiURL+"/app", "staff")))
 		before := l.configureProvider(t, `{"seconds": 3600}`)
@@ -221,14 +234,15 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 			l.newBrowser(firstHostIP).get(t, wikiURL+"/app", http.StatusOK, beforeRefresh...)
 			return l.configureProvider(t, "{}").Refreshes > before.Refreshes
 		})
+		// Log a second session in and out on the first host, and wait until the second host rejects its cookie.
 		b := l.newBrowser(firstHostIP)
 		loggedOut := headersWith(sessionCookie(b.login(t, wikiURL+"/app", "staff")))
 		b.get(t, wikiURL+logoutPath, http.StatusSeeOther)
 		err := product.Poll(10*time.Second, func() error {
 			return l.newBrowser(secondHostIP).checkStatus(wikiURL+"/app", http.StatusUnauthorized, loggedOut...)
 		})
-		// The logout has reached the second host, and the refresh happened before it. Now present the cookie from before the refresh
-		// there. It must keep working until the second host replaces it.
+		// The logout has reached the second host, so the earlier refresh should have reached it too. Now send the cookie from before the refresh
+		// to the second host. That cookie must keep working until the second host replaces it.
 		for err == nil {
 			var got httpclient.Response
 			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", beforeRefresh...)
@@ -249,7 +263,8 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 // testRouteFiltersSkipLoginCookies uses routes that modify the headers of responses.
 // Those changes must neither alter the login's cookies, nor allow a shared cache to store them.
 func (l *lab) testRouteFiltersSkipLoginCookies(t *testing.T) {
-	l.configureProvider(t, `{"seconds": 1}`)
+	l.configureProvider(t, `{"seconds": 1}`) // the token expires quickly, so that a response soon carries a refreshed cookie
+	// The route of /x rewrites the paths of cookies. The route of /static removes Set-Cookie, and sets "Cache-Control: max-age=3600".
 	for _, page := range []string{wikiURL + "/x", shopURL + "/static"} {
 		b := l.newBrowser(firstHostIP)
 		if got := b.get(t, page, http.StatusSeeOther).Header.Get("Cache-Control"); got != "no-store" {
@@ -291,24 +306,24 @@ func (l *lab) testCacheSeparatesUsers(t *testing.T) {
 
 // testBehindLoadBalancer imitates a load balancer that terminates TLS and sets X-Forwarded-Proto. Only the second host trusts that header.
 func (l *lab) testBehindLoadBalancer(t *testing.T) {
-	const secure, overTLS = "https://shop.example.com", "X-Forwarded-Proto: https"
+	const secureShopURL, overTLS = "https://shop.example.com", "X-Forwarded-Proto: https"
 	got := redirectTarget(t, l.newBrowser(firstHostIP).get(t, shopURL+"/admin", http.StatusSeeOther, overTLS)).Query().Get("redirect_uri")
 	if got != shopURL+callbackPath {
 		t.Errorf("the first host names the callback %s", got)
 	}
 	b := l.newBrowser(secondHostIP)
 	cookieHeader := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
-	begun := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
+	redirectToProvider := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
 	// The callback URL starts with https, but the load balancer would forward it over HTTP. The cookies are passed by hand, because
 	// the browser does not send a Secure cookie over HTTP.
-	callbackOverHTTP := strings.Replace(b.logInAtProvider(t, begun, "staff"), secure, shopURL, 1)
-	done := b.get(t, callbackOverHTTP, http.StatusSeeOther, overTLS, cookieHeader(begun.Cookies()[0]))
-	if to := done.Header.Get("Location"); to != secure+"/admin" || !sessionCookie(done).Secure {
-		t.Fatalf("the login leads to %s, with %s", to, sessionCookie(done).Raw)
+	callbackOverHTTP := strings.Replace(b.logInAtProvider(t, redirectToProvider, "staff"), secureShopURL, shopURL, 1)
+	callbackResponse := b.get(t, callbackOverHTTP, http.StatusSeeOther, overTLS, cookieHeader(redirectToProvider.Cookies()[0]))
+	if to := callbackResponse.Header.Get("Location"); to != secureShopURL+"/admin" || !sessionCookie(callbackResponse).Secure {
+		t.Fatalf("the login leads to %s, with %s", to, sessionCookie(callbackResponse).Raw)
 	}
-	b.get(t, shopURL+"/admin", http.StatusOK, overTLS, cookieHeader(sessionCookie(done)))
+	b.get(t, shopURL+"/admin", http.StatusOK, overTLS, cookieHeader(sessionCookie(callbackResponse)))
 	// The session is not valid for a request that the client has sent without TLS.
-	b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Accept: */*", cookieHeader(sessionCookie(done)))
+	b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Accept: */*", cookieHeader(sessionCookie(callbackResponse)))
 }
 
 // testWithChromium runs the Playwright tests, which trigger a failover with a request to port 7001.

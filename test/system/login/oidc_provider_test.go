@@ -20,8 +20,10 @@ import (
 
 // npmLab is a gateway on loopback whose OpenID Connect login uses the npm package oidc-provider (web/tests/oidc-provider.mjs).
 //
-// That provider follows the specification strictly: it ignores offline_access unless the request has prompt=consent. So the site
+// That provider follows the specification strictly: it ignores the scope offline_access unless the request has prompt=consent. So the site
 // plain.test gets no refresh token, while consent.test gets one. consent.test also uses signed userinfo and client_secret_post.
+//
+// The provider marks every email address as unverified. Only the policy of consent.test has trustEmail, and passes such an address on.
 type npmLab struct {
 	gateway *product.Gateway
 	issuer  string
@@ -233,6 +235,6 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		l.logIn(t, b, "http://consent.test/", "joe")
 		to := redirectTarget(t, b.get(t, "http://consent.test"+logoutPath, http.StatusSeeOther))
 		assertContains(t, to.RawQuery, "id_token_hint=", "post_logout_redirect_uri=")
-		assertContains(t, b.get(t, to.String(), http.StatusOK).Body, "op.logoutForm")
+		assertContains(t, b.get(t, to.String(), http.StatusOK).Body, "op.logoutForm") // the ID of the provider's form to confirm a logout
 	})
 }

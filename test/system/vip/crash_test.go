@@ -15,9 +15,12 @@ import (
 // This file has the scenarios in which processes crash or hang. The "speaker" is headgate's VIP process, which adds the virtual IP
 // address (VIP) to the interface and announces it. The "owner" is the host that holds the VIP, and the proxy is its nginx.
 //
-// Methods such as KillVIP and StartVIP act on a host's speaker. SpawnVIP starts it without waiting. startPair starts two hosts, and
-// clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits until the hosts agree on the owner,
-// and returns it. The assertions cover the time since beginObservation, and their string argument only names the step in messages.
+// Methods such as KillVIP and StartVIP act on a host's speaker. SpawnVIP starts the speaker without waiting for it. startPair starts two
+// hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits until the hosts agree on
+// the owner, and returns it.
+//
+// The assertions cover the time since beginObservation, and their string argument only names the step in messages. For example,
+// assertTakeovers(t, "a stop", 1) expects that a host has added the VIP to its interface exactly once.
 
 // addressLifetime is the longest time for which the kernel keeps a VIP after the speaker has last refreshed it.
 const addressLifetime = 2500 * time.Millisecond
@@ -60,6 +63,7 @@ func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 			if cleanup {
 				owner.Cleanup(t)
 			}
+			// Once the client sends its packets to the other host, let the ACKs through. The other host must pass them on to the old owner.
 			lab.awaitNeighborEntries(t, other, ip)
 			firewall.Remove(t)
 			for state, conns := range map[string][]net.Conn{"open": opened, "being opened": halfOpen} {
@@ -70,7 +74,7 @@ func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 			}
 			owner.StartVIP(t)
 			lab.AwaitSettled(t)
-			owner, other = other, owner
+			owner, other = other, owner // the VIP has moved
 		}
 	}
 }
@@ -145,8 +149,8 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	lab.Hosts[0].Settings = append(lab.Hosts[0].Settings, "priority: 150")
 	lab.Start(t)
-	// These clients time out before TCP would retransmit a request, so a lost connection counts as a timeout and not as a refusal.
-	// The last argument is the interval between requests.
+	// Unlike the clients of startClients, these clients time out before TCP would retransmit a request. So a lost connection counts as a
+	// timeout, and not as a refusal. The last argument of NewClient is the interval between requests.
 	lab.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -174,8 +178,8 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, damage := range lab.clientImpact(t) {
 		t.Logf("%d of %d failed: %s", damage.Failed, damage.Attempts, damage.FirstError)
-		// The host of a killed speaker normally keeps serving its open connections. A few connections break because a speaker can be killed
-		// before the other host has learned that it took the VIP.
+		// The host of a killed speaker normally keeps serving its open connections. But a speaker can be killed just after it has taken the VIP,
+		// before the other host has learned of that. A few refused connections are therefore tolerated.
 		if damage.Refused > rounds/4 || damage.StillFailing {
 			t.Errorf("%+v, want hardly a connection that was cut", damage)
 		}
@@ -213,7 +217,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 	for _, offset := range []time.Duration{time.Hour, -time.Hour, 0} {
 		for _, h := range []*viplab.Host{owner, other} {
 			h.SetClock(t, offset)
-			time.Sleep(addressLifetime) // an address that is no longer refreshed has expired
+			time.Sleep(addressLifetime) // if the clock change had stopped the refreshes, the address would have expired by now
 			lab.assertNoRequestFailed(t, h.Name+"'s clock is set")
 			lab.assertTakeoversWithoutOverlap(t, h.Name+"'s clock is set", 0)
 			for _, h := range lab.Hosts {
@@ -276,7 +280,7 @@ func testProxyFails(t *testing.T, proxy *viplab.Proxy) {
 	owner.StartProxy(t)
 	lab.AwaitSettled(t)
 	lab.beginObservation(t)
-	other.FreezeProxy(t)
+	other.FreezeProxy(t) // other holds the VIP now, so the VIP must move back to the first owner
 	lab.awaitSoleOwner(t, owner, "the proxy hangs")
 	lab.assertClientsRecovered(t, "the proxy hangs")
 	lab.assertTakeovers(t, "the proxy hangs", 1)

@@ -25,8 +25,9 @@ import (
 //   - StartVIP, StopVIP and KillVIP control a host's VIP process. The setting "misses" is the number of missed heartbeats after which a
 //     host counts as silent. With "nopreempt", a returning host does not take the VIPs back.
 
-// testServiceFailover checks that flows survive planned moves, the death of a host, and a stop. Only a copied entry can save these
-// flows: several clients use the same port, the TCP pods are no longer endpoints, and the pod sends first after each event.
+// testServiceFailover checks that flows survive planned moves of the VIPs, the death of a host, and a stop of the VIP process. The test
+// makes sure that a flow can survive only if the new owner has a copy of its connection tracking entry: several clients use the same port,
+// the TCP pods are removed from their Services, and the pod sends first after each event.
 func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	a, b := lab.Hosts[0], lab.Hosts[1]
@@ -39,7 +40,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Start(t)
 	localService := viplab.Service(model.TCP, pool4, 993)
-	localService.Local = true // a process on the edge host serves this port
+	localService.Local = true // this Service has no pods; a process on the edge host itself serves it
 	// applyServices serves port 80 on the pool's VIPs, and port 5000 on all addresses. TCP goes to tcpPods, and UDP always to pods 50 and 51.
 	applyServices := func(tcpPods ...int) {
 		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51),
@@ -72,6 +73,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 			return a.CountTracked(t, flows)+b.CountTracked(t, flows) == 2*len(flows)
 		})
 	}
+	// checkFlowsAfter checks that all flows have survived an event, and then opens more flows through the current owner.
 	checkFlowsAfter := func(event string) {
 		t.Helper()
 		pods.Push(event)
@@ -97,7 +99,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	var localFlows []*viplab.Flow
 	for _, newOwner := range []*viplab.Host{b, a} {
 		awaitCopied()
-		localFlows = append(localFlows, connect(t, lab.Client, anySource, localService))
+		localFlows = append(localFlows, connect(t, lab.Client, anySource, localService)) // anySource lets the kernel pick the source
 		lab.MoveAllVIPs(t, newOwner)
 		checkFlowsAfter("moved-to-" + newOwner.Name)
 		for _, f := range localFlows {
@@ -177,6 +179,7 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	// The binding of a client to a pod of one Service is stored in two nftables maps: one for the pod's address, and one for its port.
 	// nft prints each entry with the word "expires".
 	wantMapEntries := 2 * clients * len(services)
+	// Kill a, and then b. Before each kill, wait until the surviving hosts have copies of all flows and bindings.
 	for i, owner := range lab.Hosts[:2] {
 		for _, h := range lab.Hosts[i+1:] {
 			netns.Eventually(t, viplab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
@@ -196,8 +199,9 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testServiceWithoutCopy deletes the tracking entry of an open connection. Hashing must still lead it to the same pod.
-// The status must count such connections, because hashing does not always succeed.
+// testServiceWithoutCopy deletes the tracking entry of an open connection, as if the entry had not been copied before a failover. The host
+// picks the pod by a hash, so it must pick the same pod again. That does not always succeed in practice, so the host's status must count
+// such connections, in the field Uncopied.
 func testServiceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	s := viplab.Service(model.TCP, pool4, 5000, 50, 51, 52)

@@ -23,8 +23,8 @@ type mockProvider struct {
 	dir          string // holds the hook script, and the files through which the script and the test communicate
 }
 
-// providerHook is the hook script. Its arguments are the host's name and the VIP's addresses. It fails if the file refuse-HOST exists.
-// Otherwise it writes its arguments to request-HOST, and waits until the test creates routed-HOST.
+// providerHook is the hook script. Its arguments are the host's name, such as "a", and the VIP's addresses. The script fails if the file
+// refuse-a exists. Otherwise it writes its arguments to the file request-a, and waits until the test creates routed-a.
 const providerHook = `#!/bin/sh
 cd "$(dirname "$0")"
 if [ -e "refuse-$1" ]; then echo "the API responded with 503"; exit 22; fi
@@ -71,7 +71,8 @@ func awaitHookState(t *testing.T, h *viplab.Host, want floating.State) {
 func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	provider := newMockProvider(t, lab)
-	// The drain of host a is meant to time out. The drain of host b must not time out, however slow the machine is.
+	// Host a waits only 2 s for a hook, so that its first drain times out. Host b waits for 10 minutes, so that its drain succeeds however
+	// slow the machine is. At first, the hook of b fails.
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	a.Settings = provider.hookSettings(a, "2s")
 	b.Settings = provider.hookSettings(b, "10m")
@@ -133,7 +134,7 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 		}
 		drained <- err
 	}()
-	awaitHookState(t, a, floating.Failing) // its first run is killed after two seconds
+	awaitHookState(t, a, floating.Failing) // the first run of a's hook is killed at its timeout of 2 s, and then retried
 	provider.grantRequest(t, a)
 	product.Must(t, <-drained)
 	lab.awaitClientsServed(t)

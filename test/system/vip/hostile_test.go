@@ -145,7 +145,7 @@ func newForger(t *testing.T, lab *failoverLab) *forger {
 
 // The owner must report a forged announcement of its VIP, and correct it with an announcement of its own. The VIP must not move.
 func testForgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
-	lab := startPair(t, proxy)
+	lab := startPair(t, proxy) // the hosts a and b, and clients that keep sending requests to the VIP
 	owner := lab.AwaitSettled(t)
 	rogue := newForger(t, lab)
 	mac := rogue.namespace.HardwareAddr(t, viplab.Interface)
@@ -219,6 +219,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	lab.beginObservation(t)
 	owner.KillVIPAndProxy(t)
 	lab.awaitSoleOwner(t, other, "the owner dies")
+	// For one second, send the first 50 recorded heartbeats again and again.
 	frames := capture.all()
 	for begun := time.Now(); time.Since(begun) < time.Second; {
 		time.Sleep(5 * time.Millisecond) // limits the rate of the replayed frames
@@ -235,7 +236,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 			t.Fatalf("recordings brought %s back: %+v", p.Host, p)
 		}
 	}
-	lab.assertTakeovers(t, "heartbeats are replayed", 1)
+	lab.assertTakeovers(t, "heartbeats are replayed", 1) // only the takeover after the owner's death
 	if len(other.Status(t).RejectedSenders) == 0 {
 		t.Error("the status lists no rejected sender, so the forged frames were not seen")
 	}
@@ -274,6 +275,7 @@ func testVIPUsedByForeignMachine(t *testing.T, proxy *viplab.Proxy) {
 	lab.AwaitSettled(t)
 }
 
+// If another program deletes the VIP from the owner's interface, the owner must add it again, and log what has happened.
 func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -297,20 +299,21 @@ func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 func testInterfaceReconfigured(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
-	n := owner.Namespace
+	ownerNamespace := owner.Namespace
 	for range 3 {
 		lab.beginObservation(t)
-		for _, a := range n.Addresses(t, viplab.Interface) {
-			n.RemoveAddress(t, viplab.Interface, a)
+		for _, a := range ownerNamespace.Addresses(t, viplab.Interface) {
+			ownerNamespace.RemoveAddress(t, viplab.Interface, a)
 		}
-		n.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(owner.Number), 24))
-		n.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address6(owner.Number), 64))
+		ownerNamespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(owner.Number), 24))
+		ownerNamespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address6(owner.Number), 64))
 		lab.awaitClientsServedBy(t, lab.AwaitSettled(t))
-		owner = lab.AwaitSettled(t)
-		n = owner.Namespace
+		owner = lab.AwaitSettled(t) // the VIP may have moved, and the next round must reconfigure its current owner
+		ownerNamespace = owner.Namespace
 	}
 }
 
+// The owner's interface is deleted, so the other host must take the VIP. Once the interface is created again, the VIP can move back.
 func testInterfaceRecreated(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -329,6 +332,7 @@ func testInterfaceRecreated(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitClientsServedBy(t, owner)
 }
 
+// The owner's interface gets a name that the configuration does not list, so the other host must take the VIP.
 func testInterfaceRenamed(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)

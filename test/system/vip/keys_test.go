@@ -33,9 +33,9 @@ func testDamagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testKeyRotationInterrupted kills the host that runs a key rotation at a random step. The hosts must still be able to talk to each
-// other, and the virtual IP address must not move unless its owner was killed. `rotate-key --finish` must then leave all hosts with
-// the same single key.
+// testKeyRotationInterrupted starts a rotation of the gossip key on one host, and kills that host's VIP process at a random moment. The
+// hosts must still be able to talk to each other, and the VIP must not move unless its owner was killed. `rotate-key --finish` must then
+// leave all hosts with the same single key.
 func testKeyRotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	lab.Start(t)

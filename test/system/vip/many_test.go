@@ -34,9 +34,9 @@ func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 		lab.AwaitSettled(t)
 	}
 	lab.assertNoRequestFailed(t, "a rolling restart of five")
-	lab.beginObservation(t)
+	lab.beginObservation(t) // forgets the requests so far
 	for range len(lab.Hosts) - 1 {
-		lab.AwaitSettled(t).KillVIPAndProxy(t)
+		lab.AwaitSettled(t).KillVIPAndProxy(t) // kills the current owner of "web"
 	}
 	last := lab.AwaitSettled(t)
 	lab.assertClientsRecovered(t, "four of five die")
@@ -52,7 +52,7 @@ func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 // A thousand connections send garbage, unfinished requests or nothing to the VIP process's admin socket.
 // The VIP must not move, and the socket must keep responding to commands.
 func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
-	lab := startPair(t, proxy)
+	lab := startPair(t, proxy) // the hosts a and b, and clients that keep sending requests to the VIP
 	owner := lab.AwaitSettled(t)
 	path := filepath.Join(owner.Dir(), "run", "vip", "vip.sock")
 	const connectionCount = 1000
@@ -78,6 +78,7 @@ func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 	}
+	// While those connections are open, commands must still work. These commands are invalid, so they get an error and move nothing.
 	for _, tc := range []struct {
 		arguments []string
 		want      string

@@ -19,10 +19,13 @@ import (
 
 // This file has the scenarios with network faults between two edge hosts. The "owner" is the host that holds the virtual IP address (VIP).
 //
-// startPair starts two hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits
-// until the hosts agree on the owner, and returns it. The assertions cover the time since beginObservation, and their string argument
-// only names the step in messages. In a host's status, Members[0] and Heartbeats[0] describe the other host.
+// startPair starts two hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits until
+// the hosts agree on the owner, and returns it. In a host's status, Members[0] and Heartbeats[0] describe the other host.
+//
+// The assertions cover the time since beginObservation, and their string argument only names the step in messages. For example,
+// assertTakeovers(t, "a stop", 1) expects that a host has added the VIP to its interface exactly once.
 
+// The owner's link goes down, so the other host must take the VIP. When the link comes back, the VIP must stay where it is.
 func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -74,7 +77,7 @@ func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
 	})
 	time.Sleep(2 * time.Second) // gives an unwanted move time to happen
 	for _, w := range firewalls {
-		w.AwaitDrop(t)
+		w.AwaitDrop(t) // proves that the firewall has really blocked packets
 	}
 	lab.assertNoRequestFailed(t, "heartbeats are blocked")
 	lab.assertTakeoversWithoutOverlap(t, "heartbeats are blocked", 0)
@@ -126,6 +129,7 @@ func testOneWayCut(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitSoleOwner(t, lab.AwaitSettled(t), "the cut is repaired")
 }
 
+// The VIP must not move while the link loses a fifth of the frames and duplicates a fifth.
 func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPairOnSwitch(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -136,7 +140,7 @@ func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab.Switch.Set(switchPort(other), switchPort(owner), fault)
 	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
-	// A duplicated heartbeat counts as a stale packet. Add up the counts for TCP and UDP.
+	// The receiver counts a duplicated heartbeat as a stale packet. Add up the counts of all channels on which heartbeats arrive.
 	duplicates := uint64(0)
 	for _, d := range other.Status(t).Heartbeats[0].Channels {
 		duplicates += d.StalePackets
@@ -170,7 +174,7 @@ func testCPUSaturated(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeoversWithoutOverlap(t, "eight processes want the CPU", 0)
 	for _, h := range lab.Hosts {
 		for _, p := range h.Status(t).Heartbeats {
-			if p.Crashes > 0 {
+			if p.Crashes > 0 { // how often h has concluded that the other host has crashed
 				t.Errorf("%s took %s for crashed", h.Name, p.Host)
 			}
 		}

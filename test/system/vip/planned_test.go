@@ -14,11 +14,12 @@ import (
 )
 
 // The lab's hosts share the virtual IP address (VIP) "web", whose addresses are Web4 (192.0.2.100) and Web6. Each host runs nginx and a VIP
-// process, which takes part in electing the owner. host.Order sends a command to that process. AwaitSettled waits until the hosts agree,
-// and returns the owner. The assertions cover the client requests and address changes since the last beginObservation.
+// process, which takes part in electing the owner. SendCommand sends a command to that process. AwaitSettled waits until the hosts agree,
+// and returns the owner. The assertions cover the client requests and address changes since the last beginObservation. A takeover means
+// that a host adds the VIP to its interface.
 
-// testPlannedMoves moves the virtual IP address (VIP) from its owner to the other host in every planned way.
-// No request may fail, open connections must survive, and some host must hold the VIP at every moment.
+// testPlannedMoves moves the VIP from its owner to the other host in every planned way. No request may fail, open connections must survive,
+// and some host must hold the VIP at every moment. Each case's undo makes the previous owner eligible again for the next case.
 func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	for _, tc := range []struct {
@@ -103,7 +104,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 	random := seed.Rand(t)
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range lab.Hosts {
-		h.Upgradable = true
+		h.Upgradable = true // allows the calls of UpgradeProxy below
 	}
 	// With so few client ports, a port is reused while an earlier owner still has it in TIME_WAIT.
 	lab.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
@@ -170,8 +171,8 @@ func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitSoleOwner(t, owner, "a start at once")
 }
 
-// headgate's TCP proxy binds the VIP itself on every host. After a move, a socket lookup on the new owner therefore finds that
-// listener for the packets of old connections. Those packets must still be passed to the previous owner.
+// headgate's TCP proxy listens on the VIP on every host, even on a host that does not own the VIP. After a move, the packets of old
+// connections therefore find a listening socket on the new owner. The new owner must still pass those packets to the previous owner.
 func testMoveWithListenerOnVIP(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	localService := viplab.Service(model.TCP, viplab.Web4(), 993)

@@ -14,8 +14,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// fakeDaemon returns a client that takes the place of headgate's daemon. The daemon tells a host's VIP process, which manages the
-// virtual IP addresses (VIPs), which routes to pods it must install and whether the cluster's nodes are reachable.
+// fakeDaemon returns a client that takes the place of headgate's daemon. The client talks to a host's VIP process, which manages the
+// virtual IP addresses (VIPs). Its method Set tells that process which routes to pods it must install, and whether the cluster's nodes are
+// reachable.
 func fakeDaemon(t *testing.T, h *viplab.Host) *noderoutes.Client {
 	ignoreChanges := func() {}
 	client := noderoutes.NewClient(h.Socket(), ignoreChanges, slog.New(slog.DiscardHandler))

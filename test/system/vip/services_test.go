@@ -100,7 +100,8 @@ func hasAddress(t *testing.T, h *viplab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
 
-// testWeightedBackends splits each service between two pods and a backend without pods, whose share of connections must be refused.
+// testWeightedBackends splits each service among three backends (shares). Two backends have one pod each. The third has no pods, so its
+// part of the connections must be refused.
 func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
@@ -149,7 +150,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 		}
 		connect(t, h.Namespace, anySource, s) // the host itself can use the service too
 	}
-	const listRules = "nft --handle --terse --stateless list ruleset"
+	const listRules = "nft --handle --terse --stateless list ruleset" // lists the rules, but neither the elements of maps nor counters
 	rules := shell(t, h.Namespace, listRules)
 	services = tcpAndUDPServices(pool4, pool6, 5000, 51, 52)
 	lab.Serve(t, services...)
@@ -167,6 +168,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 		if len(seen) != 2 {
 			t.Errorf("%s leads only to %v", s.Key, seen)
 		}
+		// RoundTrip updates the flow's field Pod to the pod that has responded.
 		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
 			wantNewPod := s.Transport == model.UDP
 			return oldFlows[i].RoundTrip(t.Context()) == nil && s.HasPeer(oldFlows[i].Pod) == wantNewPod
@@ -182,7 +184,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	if now := shell(t, h.Namespace, listRules); now != rules {
 		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", now, rules)
 	}
-	if err := oldFlows[0].RoundTrip(t.Context()); err != nil { // TCP over IPv4
+	if err := oldFlows[0].RoundTrip(t.Context()); err != nil { // this TCP connection must outlive the service's last pod
 		t.Errorf("an established connection: %v", err)
 	}
 	lab.Serve(t, services[2]) // keep only TCP over IPv6
@@ -198,6 +200,7 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 	for n := range 8 {
 		viplab.AddAddresses(t, lab.Client, 201+n)
 	}
+	// Run the test once with IPv4 addresses, and once with IPv6 addresses.
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
 		// clientsAtPod51 sets the affinity timeout and the pods, connects from eight client IPs, and counts how many reach pod 51.
 		clientsAtPod51 := func(timeout time.Duration, pods ...int) (count int) {
@@ -228,8 +231,9 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used.
-// The host has its own listener on port 22. That listener must not be reachable on other pool addresses, or be hidden by a service.
+// testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used. The host has its
+// own listener on port 22. A pool address must lead to that listener only if it has a Local service for the port. A service on the wildcard
+// address must not hide the listener.
 func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	serverOnHost := &viplab.Pods{Namespace: h.Namespace} // responds like a pod, but runs on the edge host
@@ -239,7 +243,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	localService := viplab.Service(model.TCP, viplab.Address4(121), 22)
 	firewalled := viplab.Service(model.TCP, pool6, 993)
 	localService.Local, firewalled.Local = true, true
-	// The restricted services allow only two source addresses: 199 and 200 (lab.Client).
+	// The restricted services allow only two clients: the numbers 199 and 200 (lab.Client). They are Sources[0] and Sources[1].
 	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
 		s := &restricted[i]
@@ -253,19 +257,19 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	allowNone := viplab.Service(model.TCP, pool4, 5001, 50)
-	allowNone.Restricted = true
+	allowNone.Restricted = true // without any Sources
 	allowAll := viplab.Service(model.TCP, pool4, 5002, 50)
 	allowAll.Restricted = true
 	allowAll.Sources = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
 		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
-	// The occupied address, 192.0.2.128, is managed in one group with 192.0.2.120, which must work anyway.
+	// headgate manages the occupied address, 192.0.2.128, in one group with 192.0.2.120. That second address must work anyway.
 	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
 	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
-	occupant := lab.Join(t, 128)
-	connect(t, occupant, anySource, onHostAddress)
+	occupant := lab.Join(t, 128)                   // the machine that has the occupied address
+	connect(t, occupant, anySource, onHostAddress) // reaches the host's own listener, because no service is applied yet
 	lab.Serve(t,
 		slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
 	lab.AwaitSettled(t)
@@ -288,6 +292,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		out := runDoctor(t, h)
 		return strings.Contains(out, "nft insert rule inet own in tcp dport 993 accept") && strings.Count(out, "nft insert") == 1
 	})
+	// Port 22 of these pool addresses has no Local service, and allowNone admits nobody.
 	for _, s := range append(tcpAndUDPServices(pool4, pool6, 22), allowNone) {
 		requireNoResponse(t, lab.Client, s)
 	}
@@ -339,7 +344,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	lab.Serve(t, services...)
-	forwardsOnlyServices := func() {
+	requireOnlyServicesForwarded := func() {
 		t.Helper()
 		lab.AwaitSettled(t)
 		for i, s := range services {
@@ -347,20 +352,22 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 			requireNoResponse(t, lab.Client, podTargets[i])
 		}
 	}
-	forwardsOnlyServices()
+	requireOnlyServicesForwarded()
 	// On this interface, the pods see the host's own address. Such a connection cannot survive a failover, so it counts as unprotected.
 	if stats := serviceStats(t, h, services[0]); stats.Unprotected != 1 {
 		t.Errorf("a connection from the host's address must count as unprotected: %+v", stats)
 	}
 
-	// Administrators often save the whole rule set, including headgate's rules, and load it again.
+	// Administrators often save the whole rule set, including headgate's rules, and load it again. headgate must notice that, which it counts
+	// in Flushes, and must keep working.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over", func() bool {
 		status := h.Status(t).Services
 		return status.Flushes > 0 && len(status.Problems) == 0
 	})
-	forwardsOnlyServices()
+	requireOnlyServicesForwarded()
+	// Load a firewall that drops all forwarded packets. `headgate doctor` must suggest a rule that admits the services' flows.
 	shell(t, h.Namespace,
 		"nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
 	netns.Eventually(t, viplab.WaitTimeout, "the host's firewall blocks the service", func() bool {
@@ -384,11 +391,13 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	if err := longLivedFlow.RoundTrip(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
 		t.Errorf("after a restart: %v, %+v", err, h.Status(t).Services)
 	}
+	// After a reboot, the VIP process must restore the services from its state file, although the daemon is still stopped.
 	h.KillVIP(t)
 	shell(t, h.Namespace, "nft flush ruleset; ip address del 192.0.2.120/32 dev eth0") // as after a reboot
 	h.StartVIP(t)
-	forwardsOnlyServices()
+	requireOnlyServicesForwarded()
 
+	// The cleanup must undo everything. If it leaves something in place, its output has the word "stay".
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
 	if err != nil || strings.Contains(out, "stay") {

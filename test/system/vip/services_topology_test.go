@@ -60,7 +60,7 @@ func requireFlowsSurvive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, 
 // awaitCopies waits until replication to a host has caught up. It opens new flows, and waits until the host has their entries.
 func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
 	t.Helper()
-	for range 2 { // twice, because the entries of one round can overtake earlier entries
+	for range 2 { // a copy from the first round can arrive before the copies of older flows, so wait for a second round too
 		later := connectAll(t, l.Client, services)
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.CountTracked(t, later) == len(later) })
 	}
@@ -85,6 +85,7 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...) // routedClient has only IPv4
 	lab.awaitCopies(t, b, services)
 	requireFlowsSurvive(t, flows, pods, "copied")
+	// CountTracked counts only the entries that headgate has marked as forwarded flows, so b's own entries must not be among them.
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
@@ -103,6 +104,7 @@ func public6(n int) netip.Addr {
 	return netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0, 2, 15: byte(n)})
 }
 
+// routerNumber is the last part of the router's addresses on the public network.
 const routerNumber = 254
 
 func (l *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
@@ -117,19 +119,19 @@ func (l *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
 	return p
 }
 
-// The active host loses its main interface, which carries the gossip and leads to the nodes.
-// It must hand the Service's address over by using only the public network.
+// The active host loses its main interface, which carries the gossip and leads to the nodes. It must still hand the Service's address over
+// to the other host, although the two can then only talk over the public network.
 func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	lab.NewPods(t, 50)
-	clients, s := lab.addPublicNetwork(t), viplab.Service(model.TCP, public4(25), 5000, 50)
+	public, s := lab.addPublicNetwork(t), viplab.Service(model.TCP, public4(25), 5000, 50) // port 5000 leads to pod 50
 	lab.Start(t)
 	lab.Serve(t, s)
 	lab.MoveAllVIPs(t, a)
-	connect(t, clients.router, anySource, s)
+	connect(t, public.router, anySource, s)
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
-		// This is b's view of its only peer. The peer must count as up, although one heartbeat detector no longer receives anything.
+		// Heartbeats[0] is b's view of a. Host a must count as up, although one of the channels for heartbeats receives nothing.
 		heard := b.Status(t).Heartbeats[0]
 		return heard.VerdictName == heartbeat.Up.String() &&
 			slices.ContainsFunc(heard.Channels, func(d heartbeat.DetectorStatus) bool { return d.Lost })
@@ -139,7 +141,7 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
 	})
-	connect(t, clients.router, anySource, s)
+	connect(t, public.router, anySource, s)
 }
 
 // convertToBridge turns a host's interface into a bridge whose frames pass through the IP firewall (br_netfilter), as with Docker.
@@ -174,9 +176,11 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	guest.Listen(t, netip.AddrPortFrom(viplab.Address4(60), viplab.PodPort))
 	guest.Listen(t, netip.AddrPortFrom(viplab.Address6(60), viplab.PodPort))
 	lab.Start(t)
+	// Port 5000 of the Services' addresses leads to pod 50, and port 5001 leads to the guest.
 	toPods, toGuest := tcpAndUDPServices(pool4, pool6, 5000, 50), tcpAndUDPServices(pool4, pool6, 5001, 60)
 	lab.Serve(t, slices.Concat(toPods, toGuest)...)
 	lab.MoveAllVIPs(t, a)
+	// The guest takes part in flows in both directions. Half of them are direct, and the other half pass through a Service on host a.
 	guestOwnAddresses := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
 	flowsToGuest := connectAll(t, lab.Client, slices.Concat(guestOwnAddresses, toGuest))
 	flowsFromGuest := connectAll(t, guest.Namespace,
@@ -209,6 +213,7 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
 	h, pods := lab.Hosts[0], lab.NewPods(t, 50)
 	lab.Start(t)
+	// The second group of Services is served on port 5001 of all addresses, so clients reach it at the VIP "web".
 	lab.Serve(t,
 		slices.Concat(tcpAndUDPServices(pool4, pool6, 5000, 50),
 			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
@@ -229,14 +234,16 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	h.ThawVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	requireFlowsSurvive(t, append(flows, connectAll(t, lab.Client, services)...), pods, "with-rules")
+	// With the rules back, a port without a Service must be refused at once.
 	closedPort := viplab.Service(model.TCP, pool4, 22)
 	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, closedPort.Key); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
 	}
 }
 
-// awaitDoctorFix checks that `headgate doctor` reports a failure that matches the pattern, and returns the suggested command.
-// An obstacle is a problem that a setting of the host causes. The command is the part of the obstacle's fix before the first comma.
+// awaitDoctorFix waits until the host reports an obstacle, which is a setting of the host that keeps Services from working. It checks that
+// `headgate doctor` shows a failure that matches the pattern, and returns the shell command that fixes the obstacle. That command is the
+// part of the obstacle's field Fix before the first comma.
 func awaitDoctorFix(t *testing.T, h *viplab.Host, pattern string) (command string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
@@ -268,12 +275,14 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	})
 	ipv4Services, ipv6Services := services[:2], services[2:]
 	connectAll(t, lab.Client, ipv6Services)
+	// A new client has no cached MAC address for the IPv4 address, which has moved to b.
 	newClient := lab.Join(t, 201)
 	connectAll(t, newClient, ipv4Services)
 	if !hasAddress(t, a, pool6) || !lab.isSoleOwner(a) {
 		t.Error("addresses that work have moved")
 	}
 
+	// Without b, the IPv4 address has no host that can serve it, until the suggested command has been run on a.
 	b.StopVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the last host reports that the service is blocked", func() bool {
 		return strings.Contains(serviceStats(t, a, services[0]).Error, "br_netfilter")
@@ -284,14 +293,17 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	connectAll(t, lab.Client, services)
 }
 
-// The host's default route does not lead to the clients. Replies reach them only through the administrator's `ip rule from ...` rules.
-// headgate must add equivalent rules that match a packet mark, restore them after a flush, and remove them with the last Service.
+// The host's default route does not lead to the clients. Replies reach them only through the administrator's rules, such as `ip rule add
+// from 203.0.113.0/24 lookup 100`. A forwarded reply still has the pod's address as its source when it is routed, so such a rule does not
+// match it. headgate must therefore add rules that match a packet mark (fwmark) instead. It must restore those rules after a flush, and
+// remove them with the last Service.
 func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	router := lab.addPublicNetwork(t).router
 	// These addresses stand for remote clients behind the router. Only the host's routing table 100 leads to them.
 	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo", far4, far6))
+	// The main routing table leads to the internal network, and table 100 to the router. The reverse path filter is turned off.
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
@@ -306,6 +318,7 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	checkAllServed := func() {
 		t.Helper()
+		// One rule sends marked replies to table 100. The other lets marked requests skip the administrator's rule.
 		netns.Eventually(t, viplab.WaitTimeout, "headgate has added two rules for each IP family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
@@ -321,7 +334,7 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	}
 	checkAllServed()
 	saved := filepath.Join(t.TempDir(), "rules")
-	// Save and reload the nftables rules. Also remove headgate's routing rules, which have protocol 171, as systemd-networkd does.
+	// Save and reload the nftables rules. Also delete headgate's routing rules, as systemd-networkd would. Their protocol number is 171.
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171")
 	checkAllServed()
 
@@ -336,8 +349,9 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	})
 }
 
-// The router sends two address blocks to the VIP as their next hop. With the setting vip.routed, Service addresses from those blocks
-// must always move together with that VIP. Without the setting they could end up on another host, so doctor must warn.
+// The clients and pods have routes for two address blocks, with the VIP "web" as the next hop. The setting vip.routed tells headgate about
+// these routes. Service addresses from the blocks must then always move together with that VIP. Without the setting they could end up on
+// another host, so `headgate doctor` must warn.
 func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	pods, address := lab.NewPods(t, 50), netip.MustParseAddr
@@ -374,6 +388,7 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%s still warns of %s", h.Name, address)
 		}
 	}
+	// A planned move to b must keep all flows, including one to a local process. The routed addresses must not become VIPs of their own.
 	localFlow := connect(t, lab.Client, anySource, localService)
 	netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 	lab.MoveAllVIPs(t, b)
@@ -381,11 +396,13 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	if err := localFlow.RoundTrip(t.Context()); err != nil || len(b.Status(t).VIPs) != 1 {
 		t.Errorf("a connection to a process: %v; VIPs: %+v", err, b.Status(t).VIPs)
 	}
+	// The flows must also survive the death of b.
 	flows = append(flows, connectAll(t, lab.Client, services)...)
 	lab.awaitCopies(t, a, services)
 	lab.LAN.Unplug(t, b.Namespace, viplab.Interface)
 	b.KillVIP(t)
 	requireFlowsSurvive(t, flows, pods, "died")
+	// Act as a's daemon, and delete the Services on 198.18.0.6 and 2001:db8:4::6.
 	remainingServices := services[:4] // those on 198.18.0.5 and 2001:db8:4::5
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(remainingServices...))
 	netns.Eventually(t, viplab.WaitTimeout, "the address of a deleted Service is removed", func() bool {

@@ -30,7 +30,8 @@ func TestVIP(t *testing.T) {
 	product.DependOnSources(t, "vip")
 	proxy := viplab.GenerateProxy(t, headgateBinary)
 	t.Run("busy machine", func(t *testing.T) { testCPUSaturated(t, proxy) }) // not parallel, because it saturates the CPU
-	// Not parallel either: its requests must finish within the two seconds for which the new owner forwards old connections.
+	// This scenario is not parallel either. Its requests must finish within the two seconds for which the new owner forwards old connections
+	// to the previous owner.
 	t.Run("connections under way when the speaker is killed", func(t *testing.T) { testConnectionsSurviveSpeakerKill(t, proxy) })
 	for _, scenario := range []struct {
 		name string
@@ -195,6 +196,7 @@ func (l *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 	var all []viplab.Damage
 	for _, c := range l.clients {
 		c.AwaitInFlight(t)
+		// Keep the attempts so far, and collect more until over ten in a row have succeeded.
 		attempts, inARow := c.TakeAttempts(t), 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served again", func() bool {
 			for _, attempt := range c.TakeAttempts(t) {

@@ -1,7 +1,8 @@
 local allow = require "headgate.filter.allow.handler"
 local run_filter = require "spec.support.filter"
 
--- Run a request with the given HTTP method through the allow filter, and return its status. 200 means that it reached the backend.
+-- Run a request with the given HTTP method (GET by default) through the allow filter, and return its status. 200 means that the request
+-- has reached the backend.
 local function response_status(policies, method)
     local result = run_filter({ allow = { list = policies } }, { var = { request_method = method } })
     return result.backend and 200 or result.status
@@ -27,7 +28,8 @@ describe("allow", function()
     end)
 
     it("does not match a method rule if the request has a method override", function()
-        -- The override is sent in a header or in the query, so the test sets each of these nginx variables in turn.
+        -- A client can send the override in a header or in the query, so the test sets each of these nginx variables in turn. A rule that
+        -- names methods must then not match, but a rule that allows all clients still does.
         for _, name in ipairs({ "http_x_http_method_override", "args" }) do
             local function status_with(rule)
                 local request = { var = { request_method = "POST", [name] = "_method=DELETE" } }
@@ -51,8 +53,8 @@ describe("allow", function()
     end)
 
     it("has a different fingerprint if the claims come from a different policy", function()
-        -- The router compares the results of allow.checks to tell whether two routes enforce the same checks. `heirs` lists the
-        -- policies that use the claims of auth_policy.
+        -- The router compares the results of allow.checks to tell whether two routes enforce the same checks. In this route, the policy
+        -- auth_policy authenticates the client. Its field `heirs` lists the policies that use its claims, here "a/p".
         local function fingerprint(auth_policy)
             local policies = { { policy = auth_policy, heirs = { "a/p" } } }
             local route = { steps = { authenticate = { list = policies } } }

@@ -7,7 +7,7 @@ local hasher = require "headgate.filter.basicauth.hasher"
 local run_filter = require "spec.support.filter"
 
 describe("the queue of password checks", function()
-    -- run_timer processes the queue, and `checked` lists the keys in the order of their checks.
+    -- run_timer processes the queue. `checked` lists the keys of the checks that have run, in order. A key stands for one password.
     local queue, run_timer, checked
     before_each(function()
         checked = {}
@@ -23,7 +23,7 @@ describe("the queue of password checks", function()
         })
     end)
 
-    --- Queue a check from a coroutine that stands for a request. Checks with the same key are checks of the same password.
+    --- Queue a check from a coroutine, which stands for a request of the given client to a route in the given namespace.
     -- Every check succeeds, except that the key "broken" raises an error.
     -- @treturn function|nil resumes the request; call it after run_timer() to get the result. It is nil if the queue is full.
     local function enqueue(namespace, client, key)
@@ -65,7 +65,7 @@ describe("the queue of password checks", function()
             assert.equal(i <= max_per_namespace, enqueue("b", "x" .. i, "b" .. i) ~= nil) -- a new client each time
         end
         run_timer()
-        assert.truthy(enqueue("a", "x", "later"))
+        assert.truthy(enqueue("a", "x", "later")) -- the queue is empty again, so it accepts the client's next check
     end)
 end)
 
@@ -100,6 +100,7 @@ describe("an nginx without threads", function()
             store = function() return { get = noop, set = noop } end, -- the shared cache stays empty
             hasher = { run = function(_, job) return job.check() end }, -- the queue runs each check at once
         })
+        -- The fake hash of "secret" is "$secret", so the password matches only in the first user list.
         local request = request_with("secret")
         assert.equal(200, authenticate(ROUTE_CONF, { ann = "$secret" }, request))
         assert.equal(401, (authenticate(ROUTE_CONF, { ann = "$other" }, request)))
@@ -116,7 +117,8 @@ describe("an accepted Authorization header", function()
             ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = sign_as_plain_text,
             store = function()
                 shared_lookups = shared_lookups + 1
-                -- The fake shared cache has a result for every key, and only this combination of namespace, hash and password is correct.
+                -- The fake shared cache has a result for every key. A key consists of the namespace, the stored hash and the password.
+                -- The result is true only for the password "right" with the hash of the list `staff`.
                 return { get = function(_, key) return key == "n\0stored-hash\0right" end }
             end,
         })
