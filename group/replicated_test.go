@@ -155,6 +155,7 @@ func TestAHostCatchesUpWithOneDownloadAndKeepsTheValueOverARestart(t *testing.T)
 	})
 }
 
+// The clock of host b is off by step. A later write must still win, on either host.
 func TestANewVersionWinsAfterAClockStep(t *testing.T) {
 	const backToBefore1970 = -50 * 365 * 24 * time.Hour // synctest's clock starts in the year 2000
 	for _, step := range []time.Duration{time.Hour, -time.Second, -time.Hour, backToBefore1970} {
@@ -184,6 +185,7 @@ func TestAHungHostDoesNotDelayCatchingUp(t *testing.T) {
 		working.write("green")
 		finished := make(chan []Result[uint64])
 		go func() { finished <- late.syncWith(t, hung, working) }()
+		// Wait until the Sync is blocked on the hung host. No simulated time passes, so that request has not timed out yet.
 		synctest.Wait()
 		expectColor(t, "green", late)
 		if !late.value.HasSynced() {

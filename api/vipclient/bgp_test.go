@@ -9,33 +9,34 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Each case has the status of a running VIP process, the advertisement in the configuration file, and the command that must be
-// suggested to apply the file. New BGP peers need a reload. A change in how a virtual IP address (VIP) is announced needs a restart.
+// UnappliedBGP compares a running VIP process with the configuration file. It returns the difference, and the command that applies the
+// file. New BGP peers need a reload. A change in how a virtual IP address (VIP) is announced needs a restart.
 //
-// The mode ByAll means that all hosts announce the VIP by BGP, ByOwner that only its owner does, and ByARP that BGP is not used for it.
+// In each case, the file has the VIP "web", the peer "tor", and the advertisement c.configured. The running process announces the VIP in
+// one of three modes: ByAll means that all hosts announce it by BGP, ByOwner that only its owner does, and ByARP that BGP is not used.
 func TestUnappliedBGP(t *testing.T) {
 	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
-	session := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
+	torSession := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
 	statusWith := func(mode speaker.Mode, sessions []bgpconfig.Session) (s Status) {
 		s.VIPs = []speaker.VIPStatus{{Name: "web", Mode: mode}}
 		s.BGP = sessions
 		return s
 	}
-	all := config.BGPAdvertisement{}                                // every host announces every address
+	allHosts := config.BGPAdvertisement{}                           // every host announces every address
 	onlyPools := config.BGPAdvertisement{Pools: []string{"public"}} // leaves the VIP "web" to ARP
 	for name, c := range map[string]struct {
 		running    Status
 		configured config.BGPAdvertisement
 		wantFix    string
 	}{
-		"in force":               {statusWith(speaker.ByAll, session), all, ""},
-		"in force for the owner": {statusWith(speaker.ByOwner, session), config.BGPAdvertisement{From: "owner"}, ""},
-		"a new peer":             {statusWith(speaker.ByAll, nil), all, reload},
+		"in force":               {statusWith(speaker.ByAll, torSession), allHosts, ""},
+		"in force for the owner": {statusWith(speaker.ByOwner, torSession), config.BGPAdvertisement{From: "owner"}, ""},
+		"a new peer":             {statusWith(speaker.ByAll, nil), allHosts, reload},
 		"a first peer for pools": {statusWith(speaker.ByARP, nil), onlyPools, reload},
-		"from ARP to BGP":        {statusWith(speaker.ByARP, nil), all, restart},
-		"from BGP to ARP":        {statusWith(speaker.ByAll, session), onlyPools, restart},
-		"from the owner to all":  {statusWith(speaker.ByOwner, session), all, restart},
-		"a new VIP":              {Status{BGP: session}, all, restart},
+		"from ARP to BGP":        {statusWith(speaker.ByARP, nil), allHosts, restart},
+		"from BGP to ARP":        {statusWith(speaker.ByAll, torSession), onlyPools, restart},
+		"from the owner to all":  {statusWith(speaker.ByOwner, torSession), allHosts, restart},
+		"a new VIP":              {Status{BGP: torSession}, allHosts, restart},
 		// RoutesOnly means that no VIP was configured when the process started.
 		"started too early": {Status{RoutesOnly: true}, onlyPools, restart},
 	} {
@@ -50,7 +51,8 @@ func TestUnappliedBGP(t *testing.T) {
 	}
 }
 
-// The file has a new peer and no VIP. Only a leftover BGP VIP needs a restart. Names that start with "services-" belong to address pools.
+// The file has a new peer, which needs a reload, and no VIP. A restart is needed only if the process still announces a removed VIP by BGP.
+// VIPs whose names start with "services-" belong to address pools, and are never in the file.
 func TestUnappliedBGPAfterAVIPIsRemoved(t *testing.T) {
 	file := config.Default()
 	file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "new", Address: "10.0.0.1", ASN: 2}}}
@@ -68,6 +70,7 @@ func TestUnappliedBGPAfterAVIPIsRemoved(t *testing.T) {
 		if difference, fix := s.UnappliedBGP(file); fix != c.want {
 			t.Errorf("%s by %q: %q and %q, want %q", c.running.Name, c.running.Mode, difference, fix, c.want)
 		}
+		// A configuration without any BGP settings may be just the defaults instead of the real file, so it causes no complaint.
 		if difference, _ := s.UnappliedBGP(config.Default()); difference != "" {
 			t.Errorf("%s by %q, asked without the file: %q", c.running.Name, c.running.Mode, difference)
 		}

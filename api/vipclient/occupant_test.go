@@ -9,13 +9,14 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Another machine is using one of this host's virtual IP addresses. The message may advise removing the address from that machine only
-// if it cannot be an edge host that has lost contact with the group, because that advice would cause an outage.
+// An "occupant" is another machine that is using one of this host's virtual IP addresses. describeOccupant may advise removing the address
+// from the occupant only if the occupant is certainly no edge host. If it were an edge host that has lost contact with the group, following
+// that advice would cause an outage.
 func TestOccupantAdviceNeverTargetsAnEdgeHost(t *testing.T) {
-	const mac = "aa:00:00:00:00:01" // the other machine
+	const mac = "aa:00:00:00:00:01" // the occupant's MAC address
 	const removeAdvice = "remove the address there"
 	inGroup := new(gossip.Status) // only a host in a group has a gossip status
-	// The other machine sends heartbeats in the name of host "b", but this host rejects them.
+	// The occupant sends heartbeats in the name of host "b", but this host rejects them.
 	rejectedFromB := []heartbeat.RejectedSender{{From: mac, ClaimedHost: "b"}}
 	for name, c := range map[string]struct {
 		gossip          *gossip.Status

@@ -94,7 +94,8 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 			t.Errorf("the manifests have %d objects of kind %s, want %d", kinds[kind], kind, want)
 		}
 	}
-	conf := s.nginxServers("127.0.0.1:1")
+	conf := s.nginxServers("127.0.0.1:1") // the argument is the listen address
+	// The upstream blocks are named s0, s1 and so on, and the endpoints' addresses start with 10.244.
 	for directive, want := range map[string]int{"server_name ": s.hosts, "upstream s": s.upstreams, "server 10.244.": totalEndpoints} {
 		if got := strings.Count(conf, directive); got != want {
 			t.Errorf("nginx.conf has %q %d times, want %d", directive, got, want)
@@ -102,8 +103,10 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 	}
 }
 
-// Other tools read the JSON summary, so its keys must stay stable. A row (one comparison of two proxies) that did not run is null.
-// In samples and counts, each pair is {base, candidate}. The summary reports candidate / base, which is 1 and 3 for the two samples.
+// Other tools read the JSON summary, so its keys must stay stable. A row that did not run must appear as null.
+//
+// In samples and counts, each pair is {base, candidate}, the two proxies that are compared. The summary reports candidate / base. That is 1
+// and 3 for the two samples, so their median is 2.
 func TestResultKeys(t *testing.T) {
 	timed := rowResult{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
 	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
@@ -137,7 +140,8 @@ func TestResultKeys(t *testing.T) {
 	}
 }
 
-// The test puts a fake traefik on the PATH, but no caddy. In "only", a trailing "?" marks a row as optional.
+// Some rows need another proxy to be installed. The test puts a fake traefik on the PATH, but no caddy. The option "only" lists the rows to
+// run, and a trailing "?" there means that a row is skipped if it cannot run.
 func TestOptionsSelectRows(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
@@ -178,7 +182,8 @@ func TestOptionsSelectRows(t *testing.T) {
 	}
 }
 
-// Three workers use 600, 390 and 10 ns for ten requests. The third worker did too little to count as busy.
+// Three workers use 600, 390 and 10 ns for ten requests, which is 100 ns for each request. The third worker did too little to count as
+// busy.
 func TestCostOfSeveralWorkers(t *testing.T) {
 	cpuBefore := []time.Duration{100, 200, 300}
 	cpuAfter := []time.Duration{700, 590, 310}
@@ -188,7 +193,7 @@ func TestCostOfSeveralWorkers(t *testing.T) {
 	}
 }
 
-// A row can name another row, its twin, as its baseline. Its limit is then the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
+// A row can name another row, its twin, in referenceRow. Its limit is then the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
 func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	// The base proxy always takes 100 ns, so a candidate with 110 ns has the ratio 1.10. budgetCell prints the limit for the result table.
 	resultWithCPU := func(r row, cpu time.Duration) rowResult {
@@ -225,7 +230,8 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 	}
 }
 
-// headgate's median of 200 is twice HAProxy's 100, which exceeds the allowed ratio of 1.5.
+// headgate takes 100, 900 and 200 ns in three runs, and HAProxy always takes 100 ns. The median ratio is 2, which exceeds the budget of
+// 1.5.
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 	results := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {

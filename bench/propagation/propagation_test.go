@@ -33,7 +33,8 @@ func TestReadResponse(t *testing.T) {
 	}
 }
 
-// The test accepts its own connection. So the server's end must be found in this process, and not in its parent.
+// checkAcceptedBy checks that a process has the server's end of a connection. The test accepts its own connection, so that end must be
+// found in this process, and not in its parent.
 func TestCheckAcceptedBy(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -78,13 +79,13 @@ func TestResultKeys(t *testing.T) {
 	}
 }
 
-// The budget of 8 ms (p50) applies to the time after the API server's response. A change that takes 21 ms in total misses it if the
-// API server took 1 ms, and meets it if the API server took 13 ms.
+// The budget is 8 ms at p50 and 50 ms at p99. It applies to the time after the API server's response. So a change that takes 21 ms in total
+// misses the budget if the API server took 1 ms, and meets it if the API server took 13 ms.
 func TestTableRowMarksAMissedBudget(t *testing.T) {
 	// The series has two changes: one that was served after 21 ms, and one that failed.
 	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, failedChanges: 1}
 	line := strings.Join(tableRow(10000, "endpoint change", s), "|")
-	// The cells are: routes, kind, min, p50, p99, max, API time, p50 / p99 after that, budget, changes, errors.
+	// The cells are: routes, kind, min, p50, p99, max, the API server's time, p50 / p99 without that time, budget, changes, errors.
 	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {
 		t.Errorf("%s, want %s", line, want)
 	}

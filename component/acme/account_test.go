@@ -14,11 +14,13 @@ import (
 	"headgate/config"
 )
 
-// The test environment embeds the Manager, which orders certificates, and also acts as the fake CA. env.accounts holds the CA's accounts
-// with their status, and env.refusal is the CA's response to every new order. env.wantState(name, state, texts...) checks a certificate's
-// state, and that its error contains the texts.
+// The tests run in simulate, which provides a fake clock and a test environment, env. env embeds the Manager, which orders certificates,
+// and also acts as the fake CA:
+//   - env.accounts holds the CA's accounts with their status. Change it inside env.withLock while the Manager runs.
+//   - env.refusal, if set, is the CA's response to every new order.
+//   - env.wantState(name, state, texts...) checks a certificate's state, and that its error contains the texts.
 
-// issueShop starts a Manager with a fake CA and a fake clock, and waits until it has a certificate for the host name shop. The name is
+// issueShop starts the Manager, and waits until it has a certificate for the constant shop, which is "shop.example.com". The name is
 // requested by the namespace "a".
 func (e *testEnv) issueShop() {
 	e.t.Helper()
@@ -48,7 +50,8 @@ func TestAnAccountThatTheCAHasLostIsRegisteredAgain(t *testing.T) {
 func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.issueShop()
-		// The account's key is stored in a record that the hosts replicate, just like a certificate.
+		// The account's key is stored in a record that the hosts replicate, just like a certificate. Keep this record, to simulate another host
+		// that still has it after the account has been replaced.
 		old := env.store.Get(accountPrefix + env.settings.CA)
 		env.withLock(func() {
 			for account := range env.accounts {
@@ -58,7 +61,7 @@ func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 		env.renewShop()
 		env.wantState(shop, Failing, "the account is deactivated", "headgate certificates new-account")
 		if message := env.status(shop).Error; strings.Contains(message, "port 80") {
-			t.Errorf("the advice is about the challenge: %s", message)
+			t.Errorf("the error advises checking port 80, although the account is at fault, not the HTTP challenge: %s", message)
 		}
 		err := env.Revoke(t.Context(), shop, acme.ReasonSuperseded)
 		if err == nil || !strings.Contains(err.Error(), "keyCompromise") {
@@ -77,10 +80,11 @@ func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 	})
 }
 
-// When Let's Encrypt pauses an account, its error has a secret link to unpause it. The certificate's status, which administrators
-// read, must have the link. The problem on the tenant's object must not.
+// When Let's Encrypt pauses an account, its error has a secret link to unpause it. The certificate's status, which administrators read,
+// must have the link. The problem that is reported on the tenant's Kubernetes object must not have it.
 func TestOnlyTheAdministratorSeesTheLinkOfAPausedAccount(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
+		// The link is long on purpose: the status must show it in full.
 		link := "https://ca.test/unpause?jwt=" + strings.Repeat("secret", 150)
 		env.refusal = &acme.Problem{Type: acme.ProblemTypeRateLimited, Status: http.StatusTooManyRequests, Detail: "Paused. Visit: " + link}
 		env.start()
@@ -104,7 +108,7 @@ func TestTheCertificatesKeySignsARevocationOnlyIfItIsCompromised(t *testing.T) {
 			if err := env.Revoke(t.Context(), shop, reason); err != nil {
 				t.Fatal(err)
 			}
-			env.advance(5 * time.Second)
+			env.advance(5 * time.Second) // the Manager orders a new certificate, which the next iteration revokes
 		}
 		env.stop()
 		// The CA has recorded which key signed each of the three revocations.
@@ -114,7 +118,7 @@ func TestTheCertificatesKeySignsARevocationOnlyIfItIsCompromised(t *testing.T) {
 	})
 }
 
-func TestKeyTypes(t *testing.T) {
+func TestRenewalUsesTheConfiguredKeyType(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.issueShop()
 		for keyType, want := range map[config.KeyType]int{config.RSA2048: 2048, config.ECDSAP384: 384, config.ECDSAP256: 256} {

@@ -50,10 +50,10 @@ type testEnv struct {
 	stop   func()
 	wanted []claim.Order // the hostnames that need a certificate; they are kept across restarts of the Manager
 
-	mu        sync.Mutex // guards the fields below
-	outcomes  map[string]validationOutcome
-	addresses map[string]string // a name that is not listed points at the gateway
-	accounts  map[string]string // the status of each account, keyed by the X coordinate of its public key
+	mu        sync.Mutex                   // guards the fields below
+	outcomes  map[string]validationOutcome // by name; a name that is not listed passes
+	addresses map[string]string            // the IP address of each name; a name that is not listed points at the gateway
+	accounts  map[string]string            // the status of each account, keyed by the X coordinate of its public key
 	// refusal, if it is set, is the response to every new order.
 	refusal             *acme.Problem
 	retryAfter          string                 // the Retry-After header of that response
@@ -67,7 +67,8 @@ type testEnv struct {
 
 const gatewayAddress = "192.0.2.1"
 
-// directoryWithARI offers ACME Renewal Information. It needs its own URL, because acmez caches each directory for the whole process.
+// directoryWithARI is a second directory URL of the fake CA, which also offers ACME Renewal Information. It needs its own URL, because the
+// ACME client library (acmez) caches each directory for the whole process.
 const directoryWithARI = "fake://ca/directory/ari"
 
 // simulate runs a test in a synctest bubble. The test may change env.settings, and then calls env.start.
@@ -80,7 +81,7 @@ func simulate(t *testing.T, test func(t *testing.T, env *testEnv)) {
 			outcomes: map[string]validationOutcome{}, addresses: map[string]string{}, accounts: map[string]string{},
 			orders: map[string][]time.Time{}, validationRequested: map[string]bool{}, chains: map[string][]byte{},
 		}
-		defer func() { env.stop() }()
+		defer func() { env.stop() }() // a closure, because start replaces env.stop
 		test(t, env)
 	})
 }
@@ -112,7 +113,7 @@ func (e *testEnv) start() {
 
 // requestNames tells the Manager that a namespace needs certificates for additional host names.
 func (e *testEnv) requestNames(namespace string, names ...string) {
-	e.wanted = slices.Clone(e.wanted)
+	e.wanted = slices.Clone(e.wanted) // the Manager still has the old list
 	for _, name := range names {
 		e.wanted = append(e.wanted, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: namespace}})
 	}
@@ -155,6 +156,7 @@ func (e *testEnv) ordersOf(name string) []time.Time {
 	return slices.Clone(e.orders[name])
 }
 
+// status returns what the Manager reports about a name. The name must be known.
 func (e *testEnv) status(name string) Managed {
 	list := e.List()
 	return list[slices.IndexFunc(list, func(d Managed) bool { return d.Name == name })]
@@ -183,7 +185,8 @@ func (e *testEnv) resolveName(_ context.Context, name string) ([]netip.Addr, err
 	return []netip.Addr{netip.MustParseAddr(gatewayAddress)}, nil
 }
 
-// signedRequest has the fields of a JWS that the fake CA reads. It checks no signatures.
+// signedRequest has the fields of an ACME request that the fake CA reads. A request is a JSON Web Signature (JWS), but the fake CA checks
+// no signatures.
 type signedRequest struct {
 	KeyID              string `json:"kid"`
 	JWK                struct{ X string }
@@ -205,6 +208,7 @@ func readSigned(r *http.Request) (s signedRequest) {
 	return s
 }
 
+// RoundTrip handles one request to the fake CA.
 func (e *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -283,12 +287,14 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	case "certificate":
 		return e.chains[name]
 	case "revoke":
+		// A request that is signed with the account's key names the account. One that is signed with the certificate's key does not.
 		signedBy := "certificate"
 		if request.KeyID != "" {
 			signedBy = "account"
 		}
 		e.revokedBy = append(e.revokedBy, signedBy)
 	}
+	// The remaining requests, for a nonce or a revocation, need no response body.
 	return struct{}{}
 }
 
@@ -297,6 +303,7 @@ func (e *testEnv) authorization(name string) acme.Authorization {
 	challenge := acme.Challenge{Type: acme.ChallengeTypeHTTP01, URL: "fake://ca/challenge/" + name, Token: "token", Status: acme.StatusPending}
 	refused := &acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}
 	if e.validationRequested[name] {
+		// The outcome "hangs" has no case, because it leaves the challenge pending.
 		switch e.outcomes[name] {
 		case passes:
 			challenge.Status = acme.StatusValid

@@ -18,12 +18,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check how two gateway hosts coordinate ACME orders. Each domain has a record that both hosts replicate. A host locks
-// a name in that record before it orders, and host a is the leader because its name sorts first.
+// These tests check how two gateway hosts coordinate ACME orders. Each name has a record that both hosts replicate. A host locks the name
+// in that record before it orders. Normally only the leader orders, and host a is the leader because its name sorts first.
 //
-// isDue(record, now) reports whether a host would order the certificate at that time. issuedRecord returns the record of a.test with a
-// 90-day certificate that host a ordered at the fixed time issuedAt. wantsDigest is a hash of the CA's URL and of the names that need
-// certificates, or "" if the host cannot order.
+// The tests use these functions:
+//   - isDue(record, now) reports whether a host would order the certificate at that time.
+//   - syncRecords exchanges the records with the other host.
+//   - issuedRecord returns the record of a.test, with a 90-day certificate that host a ordered at the fixed time issuedAt.
+//   - wantsDigest returns a hash of the CA's URL and of the names that need certificates, or "" if the host cannot order.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.
 type fakeChannel struct {
@@ -83,13 +85,15 @@ func TestHostsWithDifferentCAs(t *testing.T) {
 	}
 	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
 		_, b := newHostPair(t, theCA, anotherCA)
-		// Host b has been running for an hour. So a record that is 30 minutes old is newer than b's start, and one of 2 hours is older.
+		// Host b has been running for an hour. Both records date from issuedAt. If that is 30 minutes ago, host a wrote the record after b's
+		// start. If it is 2 hours ago, host a wrote it before.
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b undoes the %s that a has got since b started", what)
 		}
 		if !b.isDue(r, issuedAt.Add(2*time.Hour)) {
 			t.Errorf("b keeps the %s from before its start", what)
 		}
+		// Once host a has the new CA too, host b may override even a recent record.
 		_, b = newHostPair(t, anotherCA, anotherCA)
 		if !b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b keeps the %s although a has changed its CA, too", what)
@@ -97,6 +101,7 @@ func TestHostsWithDifferentCAs(t *testing.T) {
 	}
 }
 
+// Host a locks a name, and then stops responding. Host b may take over the order only after it has given host a up.
 func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	r := a.lockName(t.Context())
@@ -128,6 +133,7 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.challenges.setTokens = func(context.Context, map[string]string) error { return errors.New("it is stopped") }
 	a.lockName(t.Context())
+	// The solver presents a challenge's token on all hosts.
 	solver := &sharedSolver{Manager: a.Manager, name: "a.test"}
 	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
 	if err != nil {
@@ -158,7 +164,7 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 		t.Error("an empty acme.caFile is accepted")
 	}
 	b.syncRecords(t.Context())
-	b.runRound(t.Context())
+	b.runRound(t.Context()) // one round of the scheduler
 	// The overlay adds each certificate from ACME to the Kubernetes objects as a Secret.
 	if s, complete := b.overlay.Over(&snapshot.Snapshot{}); !complete || len(s.Secrets) != 1 {
 		t.Errorf("b serves %d certificates; complete: %t", len(s.Secrets), complete)
@@ -178,10 +184,12 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
-	// The arguments name the objects in the proxy. An ACME certificate appears as "cert/@acme/<name>".
+	// restartHostA returns a new Manager for host a. The arguments name the objects that its proxy still serves. An ACME certificate appears
+	// there as "cert/@acme/<name>", whereas "cert/shop/a.test" comes from a Secret.
 	restartHostA := func(proxyObjects ...string) *Manager {
 		cfg := a.cfg
 		cfg.Served = func() []string { return issuedNames(proxyObjects) }
+		// The API server is down, so there is no client.
 		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
 		m := New(cfg)
 		m.ca.unavailableErr = nil
@@ -204,7 +212,7 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if m.whyCannotOrder() == nil {
 		t.Error("the host orders before its source has had time to answer")
 	}
-	m.group.startedAt = time.Now().Add(-time.Minute)
+	m.group.startedAt = time.Now().Add(-time.Minute) // now the source has had its time
 	if err := m.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
@@ -213,6 +221,7 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if b.wantsDigest() == m.wantsDigest() { // with equal digests, b would accept this host as the leader
 		t.Error("a member that has read the source leaves the orders to this host")
 	}
+	// The source finally responds, and no object needs a certificate.
 	m.Want(nil)
 	if len(m.List()) > 0 {
 		t.Errorf("%+v stays managed although the first build does not ask for it", m.List())

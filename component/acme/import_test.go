@@ -37,6 +37,7 @@ func newSigner(name string) signer {
 	return signer{key: key, root: &x509.Certificate{Subject: pkix.Name{CommonName: name}}}
 }
 
+// sign signs the template with a new key pair, and returns the certificate and its private key in PEM.
 func (s signer) sign(template x509.Certificate) ImportRequest {
 	public, key, _ := ed25519.GenerateKey(rand.Reader)
 	der, err := x509.CreateCertificate(rand.Reader, &template, s.root, public, s.key)
@@ -96,7 +97,8 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	if got := result.Outcome(); got != "imported=[*.a.test a.test b.test]" {
 		t.Errorf("the outcome is %s", got)
 	}
-	// Each name gets a note on its renewal. The wildcard needs a setting, a.test is renewed after 60 days, and nothing uses b.test.
+	// Each name gets a note on its renewal, in the order above. The wildcard needs the setting acme.wildcards. a.test is renewed after 60
+	// days. b.test is renewed only once some object asks for it.
 	for i, want := range []string{"acme.wildcards", "from 2027-03-02", "once an object asks"} {
 		if note := result.Names[i].Note; !strings.Contains(note, want) {
 			t.Errorf("the note of %s is %q, want %q in it", result.Names[i].Name, note, want)
@@ -111,7 +113,7 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	}
 	const unspecifiedReason = 0
 	if err := s.Revoke(t.Context(), "a.test", unspecifiedReason); err == nil || !strings.Contains(err.Error(), "was imported") {
-		t.Errorf("revoking it gives %v", err)
+		t.Errorf("revoking an imported certificate gives %v, want an error", err)
 	}
 	now = issuedAt.Add(60 * day)
 	s.finishOrder(t.Context(), "a.test", newSigner("new").issue(now, 90*day, "a.test"))
@@ -121,7 +123,7 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 }
 
 func TestAnImportReachesTheOtherHosts(t *testing.T) {
-	a, b := newHostPair(t, theCA, theCA)
+	a, b := newHostPair(t, theCA, theCA) // two connected hosts, with the same CA
 	ca := newSigner("old")
 	result := mustImport(t, b, ca.issue(time.Now(), 90*day, "a.test"))
 	if result.Warnings != nil {
@@ -152,13 +154,14 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	})
 	s := newSingleHostScheduler(t.TempDir(), "staging", &now)
 	s.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
+	// The cases run in order against the same store, so each is compared with what the earlier ones have left there.
 	for _, c := range []struct {
 		request    ImportRequest
 		skipReason string // a part of the reason for skipping the import; "" if it must succeed
 	}{
 		{first, ""}, // replaces the staging certificate, although that lasts longer
 		{first, "this certificate already"},
-		{ca.issue(now, 30*day, "a.test"), "lasts until 2027-03-02"},
+		{ca.issue(now, 30*day, "a.test"), "lasts until 2027-03-02"}, // the stored certificate lasts longer
 		{selfSigned, "self-signed"},
 		{ca.issue(now, 61*day, "a.test"), ""},
 	} {
@@ -174,6 +177,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 func TestAnImportFromAPrivateCADoesNotReplaceAPublicCertificate(t *testing.T) {
 	now := issuedAt
 	public := newSigner("public")
+	// Make a root certificate for the CA "public", and let the scheduler treat it as publicly trusted.
 	template := &x509.Certificate{
 		Subject: public.root.Subject, NotBefore: now, NotAfter: now.Add(999 * day), IsCA: true, BasicConstraintsValid: true,
 	}
@@ -247,6 +251,7 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 		t.Fatal("the staging CA is not tried")
 	}
 	staging.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
+	// The order has succeeded, but the trusted certificate must stay in use, with a note that explains why.
 	r := staging.store.Get("a.test")
 	if got := staging.List()[0]; got.Issuer != "CN=trusted" || got.State != Valid || got.Note != stagingNote {
 		t.Errorf("after the order, the name is listed as %+v", got)
@@ -254,6 +259,7 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	if staging.isDue(r, issuedAt.Add(89*day)) || !staging.isDue(r, issuedAt.Add(90*day)) {
 		t.Error("the staging CA is not left alone until the trusted certificate expires")
 	}
+	// The trusted certificate is now overdue for renewal, which the staging CA cannot provide.
 	now = issuedAt.Add(61 * day)
 	if got := staging.List()[0]; got.State != Failing {
 		t.Errorf("nothing says that the trusted certificate is not renewed: %+v", got)

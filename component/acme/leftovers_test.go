@@ -20,9 +20,9 @@ func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	}
 
 	// Store a certificate in the ACME directory, as an earlier run with ACME turned on would have done.
-	now := issuedAt
-	earlierRun := newSingleHostScheduler(host.Paths.ACME, theCA, &now)
-	issued := newSigner("old").issue(now, 90*day, "a.test") // signed by a test CA named "old"
+	now := issuedAt                                                    // a fixed date
+	earlierRun := newSingleHostScheduler(host.Paths.ACME, theCA, &now) // theCA is the URL of the configured CA
+	issued := newSigner("old").issue(now, 90*day, "a.test")            // signed by a test CA named "old"
 	mustImport(t, earlierRun, issued)
 	withCertificate, _ := Component(host)
 	if withCertificate.Layer == nil || len(withCertificate.Tasks) > 0 {

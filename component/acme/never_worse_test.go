@@ -42,7 +42,7 @@ type site struct {
 	result    *compose.Result
 
 	trusted, untrusted signer // two fake CAs; clients accept only the first
-	// secrets has the certificate in each host's Secret, if the host references it.
+	// secrets has the certificate in each host's Secret, but only for hosts that reference their Secret.
 	secrets map[model.HostName]*x509.Certificate
 	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
 	// Gateways can read them only while hasReferenceGrant is set.
@@ -104,15 +104,17 @@ func newSite(t *rapid.T) *site {
 	s.referencesSecret[listenerHost] = rapid.Bool().Draw(t, "the Gateway for one name references a Secret")
 	s.referencesSecret[routeHost] = rapid.Bool().Draw(t, "the Gateway for many names references a Secret")
 	s.editGateways(t)
-	s.toggleGrant(t)
+	s.toggleGrant(t) // creates the ReferenceGrant
 	s.changeSettings(t)
 	return s
 }
 
+// drawAnnotations returns the YAML of an object's metadata, randomly with or without the annotation that asks for ACME.
 func drawAnnotations(t *rapid.T) string {
 	return "metadata: {annotations: {" + rapid.SampledFrom([]string{"headgate.io/acme: 'true'", ""}).Draw(t, "annotation") + "}}\n"
 }
 
+// applyGateway creates or replaces a Gateway with one HTTPS listener, and an HTTPRoute for the host. Both are named after the host.
 func (s *site) applyGateway(t *rapid.T, host model.HostName) {
 	fields := []string{"name: https", "port: 443", "protocol: HTTPS"}
 	if s.referencesSecret[host] {
@@ -175,7 +177,7 @@ func drawLifetime(t *rapid.T) time.Duration {
 func (s *site) order(t *rapid.T) []model.HostName {
 	ca := s.trusted
 	if s.scheduler.cfg.CA == "staging" {
-		ca = s.untrusted
+		ca = s.untrusted // clients do not trust the certificates of Let's Encrypt's staging CA
 	}
 	for _, order := range s.result.CertificateOrders {
 		name := string(order.Name)
@@ -191,6 +193,7 @@ func (s *site) order(t *rapid.T) []model.HostName {
 	return nil
 }
 
+// passTime advances the clock, and drops the records that have become obsolete.
 func (s *site) passTime(t *rapid.T) []model.HostName {
 	s.now = s.now.Add(rapid.SampledFrom([]time.Duration{time.Hour, 5 * day, 31 * day}).Draw(t, "time"))
 	_ = s.scheduler.store.Expire(func(r *replica.Record) bool { return isObsolete(r, s.now) }) // there are no files to remove

@@ -11,10 +11,13 @@ import (
 	"headgate/config"
 )
 
-// These tests check that slow or failing ACME orders do not block other orders. simulate provides a fake CA and a fake clock.
-// setValidation takes the CA's behaviour, the address to which the names resolve, and the names. A challenge that "stalls" stays open
-// with an error, and one that "hangs" stays open without an error. "a" and "b" are namespaces, and shop is a host name.
-// wantState checks the state of a name's certificate, and that its error contains the given texts.
+// These tests check that slow or failing ACME orders do not block other orders. simulate provides a fake CA, a fake clock, and an
+// environment with these methods:
+//   - requestNames(namespace, names...) requests certificates. The constant shop is a hostname.
+//   - setValidation(outcome, address, names...) sets what the CA does with a challenge, and the address to which the names resolve. A
+//     challenge that "stalls" stays open with an error, and one that "hangs" stays open without an error. gatewayAddress is headgate's
+//     address, and otherAddress is that of some other server.
+//   - wantState checks the state of a name's certificate, and that its error contains the given texts.
 
 func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {
 	simulate(t, func(_ *testing.T, env *testEnv) {
@@ -44,7 +47,7 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 		address   string
 		headStart time.Duration // how long before the good name the failing names are requested
 	}{
-		"more failing names than a namespace may order": {count: 120, address: otherAddress},
+		"more failing names than a namespace may order": {count: 120, address: otherAddress}, // the limit is 100
 		"failing names that point at the gateway":       {count: 20, address: gatewayAddress, headStart: 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -65,7 +68,7 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 // idleScheduler returns a scheduler without certificates that is not running. Its group has one other gateway host, named b.
 func idleScheduler(t *testing.T, settings config.ACME) *scheduler {
 	t.Helper()
-	s, _ := newHostPair(t, settings.CA, settings.CA)
+	s, _ := newHostPair(t, settings.CA, settings.CA) // the CAs of the hosts a and b
 	s.cfg.ACME = settings
 	return s
 }
@@ -75,8 +78,8 @@ func newCandidate(name, namespace string, p prospect) candidate {
 	return candidate{Record: &replica.Record{Name: name}, namespace: namespace, prospect: p}
 }
 
-// Names under slow.test use the slow DNS-01 challenge. admit opens an order if the limits allow it, and reports whether it did.
-// The DNS-01 orders of one namespace may take only half of the slots for open orders.
+// Names under slow.test use the slow DNS-01 challenge. The DNS-01 orders of one namespace may take only half of the slots for open orders
+// (maxOpenOrders). admit opens an order if the limits allow it, and reports whether it did.
 func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
@@ -137,6 +140,7 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
+		// Host b has locked example.com, which means that it is ordering that name.
 		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, LockHolder: "b", Started: time.Now()}})
 		if s.admit(newCandidate("*.example.com", "a", likelyToSucceed)) {
 			t.Error("the wildcard is ordered while another host orders its domain")
@@ -149,6 +153,7 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 		if _, err := s.txtRecords.acquire(ctx, "shared."); err == nil {
 			t.Error("two orders have the same record")
 		}
+		// Another record is free at once. The shared record becomes free after a minute.
 		time.AfterFunc(time.Minute, release)
 		for _, record := range []string{"another.", "shared."} {
 			if _, err := s.txtRecords.acquire(t.Context(), record); err != nil {

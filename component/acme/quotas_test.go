@@ -13,11 +13,11 @@ import (
 // env.wantState checks the state of a name and parts of its error. numberedNames("pr%02d", 12) returns pr00 to pr11.
 // The constant shop is shop.example.com, and theCA is the URL of a test CA.
 //
-// applyQuotas takes the names that are due (candidates). It returns those that may be ordered, and stores in its last argument why each
-// of the others is postponed.
+// idleScheduler returns a scheduler that is not running. Its method applyQuotas takes the names that are due (candidates), and returns
+// those that may be ordered. It stores in its last argument why each of the others is postponed.
 
-// The fake CA allows 10 new certificates per week for each registered domain, and a namespace may use four fifths of the available
-// certificates. So "previews" gets 8 for example.com, and "shop" still gets a certificate. Renewals and other domains are not limited.
+// The CA's limit is set to 10 new certificates per week for each registered domain. A namespace may use four fifths of the certificates
+// that are available. So "previews" gets 8 for example.com, and "shop" still gets one. Renewals and other domains are not limited.
 func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.settings.CertificatesPerDomain = 10
@@ -35,14 +35,15 @@ func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 		env.wantState("pr.example.org", Valid)
 		env.wantState("pr08.apps.example.com", Failing)
 
-		env.renewAll(everyName)
+		env.renewAll(everyName) // renew --all --force
 		env.advance(10 * time.Second)
 		if got := len(env.ordersOf("pr00.apps.example.com")); got != 2 {
 			t.Errorf("a renewal is held back: %d orders", got)
 		}
 
 		env.stop()
-		// In two tenths of a week, the CA's limit refills by two certificates. One of them stays reserved for other namespaces.
+		// In two tenths of a week (domainPeriod), the CA's limit refills by two certificates. "previews" gets only one of them, because the other
+		// stays reserved for other namespaces.
 		env.advance(2 * domainPeriod / 10)
 		env.start()
 		env.advance(time.Minute)
@@ -62,6 +63,7 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 				due = append(due, newCandidate(name, namespace, likelyToSucceed))
 			}
 		}
+		// Neither of these two names is held back: a wildcard, and a name of another registered domain.
 		due = append(due, newCandidate("*.example.co.uk", "d", likelyToSucceed), newCandidate("another.co.uk", "d", likelyToSucceed))
 		got := map[string]int{}
 		for _, c := range s.applyQuotas(due, time.Now(), map[string]string{}) {
@@ -73,7 +75,8 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 	}
 }
 
-// With a quota of two orders, failed names do not block a promising name until they reach twice the quota.
+// The namespace has a quota of two orders. Its failed names do not block a name that is likely to succeed, until there are twice as many
+// failed names as the quota allows.
 func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: theCA, OrdersPerNamespace: 2})
 	for i, name := range numberedNames("old%d.test", 4) {

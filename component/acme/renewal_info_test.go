@@ -16,8 +16,8 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 			// simulate provides a Manager and a fake CA on a fake clock, which env.advance moves forward.
 			simulate(t, func(t *testing.T, env *testEnv) {
 				began := time.Now()
-				env.settings.CA = directoryWithARI
-				env.suggestedRenewal = began.Add(c.suggested)
+				env.settings.CA = directoryWithARI            // the URL at which the fake CA offers ARI
+				env.suggestedRenewal = began.Add(c.suggested) // the time that the fake CA suggests
 				env.start()
 				env.requestNames("shop", "shop.example.com") // the namespace and the host name
 				env.advance(time.Hour)

@@ -14,11 +14,15 @@ import (
 )
 
 // After a failed ACME order, a name waits with exponential backoff. These tests check when that backoff ends early. simulate provides a
-// fake CA and a fake clock. setValidation takes the outcome of the CA's validation, the address to which the name resolves, and the name.
-// Calling start again restarts the Manager. "a" is the namespace that requests the names.
-// wantState checks the state of a name, and optionally parts of its error. ordersOf returns the times at which the name was ordered.
-// renewAll implements `renew --all`, and counts the names that it has ordered, left alone as valid, or found to be rate-limited.
+// fake CA, a fake clock, and an environment with these methods:
+//   - start starts the Manager, which orders certificates. Calling it again restarts the Manager with the current env.settings.
+//   - requestNames(namespace, names...) requests certificates.
+//   - setValidation(outcome, address, name) sets whether the CA's validation of a name passes, and to which address the name resolves.
+//   - wantState checks the state of a name, and optionally parts of its error.
+//   - ordersOf returns the times at which a name was ordered.
+//   - renewAll implements `renew --all`. It counts the names that it has ordered, left alone as valid, or found to be rate-limited.
 
+// shop is the name that needs a certificate. otherAddress belongs to some other server, whereas gatewayAddress is headgate's.
 const shop, otherAddress = "shop.example.com", "198.51.100.1"
 
 // failThreeTimes lets three orders of shop fail, which starts a backoff of 16 minutes. The name resolves to address.
@@ -63,6 +67,7 @@ func TestEarlyRetryWhenASettingIsCorrected(t *testing.T) {
 
 func TestEarlyRetryWhenACredentialIsCorrected(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
+		// The token file is missing at first. Writing it counts as a change of the settings.
 		file := filepath.Join(t.TempDir(), "token")
 		env.settings.DNS.CloudflareTokenFile = file
 		env.failThreeTimes(gatewayAddress)
@@ -79,6 +84,7 @@ func TestEarlyRetriesKeepToTheLimitOfFailedValidations(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.setValidation(fails, gatewayAddress, shop)
 		for i := range 30 {
+			// Change a setting every minute. Each change would justify an early retry.
 			env.settings.Email = fmt.Sprintf("attempt%d@example.com", i)
 			env.start()
 			if i == 0 {
@@ -94,7 +100,8 @@ func TestEarlyRetriesKeepToTheLimitOfFailedValidations(t *testing.T) {
 	})
 }
 
-// A name whose DNS address changes every minute, as with a CDN, gets only a few early retries. Pointing it at the gateway still counts.
+// A name whose DNS address changes every minute, as with a CDN, gets only a few early retries, so that its backoff can grow. When the name
+// finally points at the gateway, it must still get an early retry.
 func TestRotatingAddressesAreNotFollowedForEver(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.start()
@@ -153,6 +160,7 @@ func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 	})
 }
 
+// `renew --all` orders the names that are pending or failing. With --force (everyName), it also orders the valid ones.
 func TestRenewAll(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		const good = "good.example.com"

@@ -40,12 +40,14 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 
 // Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
 //
-// The hosts replicate a State for each name. RenewAt is the planned renewal, and RenewalForced means that the
-// administrator has requested it.
-// RetryAt ends the backoff after a failure at FailedCA. LockHolder names the host whose order is in progress, and acts as a lock.
+// The hosts replicate a State for each name. The cases use these fields:
+//   - RenewAt is the planned renewal, and RenewalForced means that the administrator has requested it. Both apply only to the
+//     certificate whose number is RenewFor.
+//   - RetryAt is the end of the backoff after a failure at the CA FailedCA.
+//   - LockHolder names the host whose order is in progress.
 func TestWhenACertificateIsDue(t *testing.T) {
 	const atOnce, neverDue = 0, -1
-	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and RenewalForced only apply if RenewFor is this number
+	certificateNumber := issuedAt.Unix() // the number that issuedRecord gives the certificate
 	for _, c := range []struct {
 		name, ca     string // ca is the CA of host b, if it differs from the issuer
 		aIsReachable bool
@@ -55,6 +57,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		{name: "after two thirds of the lifetime", aIsReachable: true, want: 60 * day},
 		{name: "12 hours later if a is unreachable and may renew too", want: 60*day + 12*time.Hour},
 		{
+			// Two hours remain at RenewAt, so host b waits for one hour instead of twelve.
 			name:  "that delay is at most half of the remaining time",
 			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour,
 		},
@@ -68,7 +71,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		},
 		{
 			name: "a suggested time in the past causes no loop", aIsReachable: true,
-			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(-day)}, want: minRenewalAge,
+			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(-day)}, want: minRenewalAge, // one minute
 		},
 		{
 			name: "after the backoff of a failure", aIsReachable: true,
@@ -86,7 +89,8 @@ func TestWhenACertificateIsDue(t *testing.T) {
 	} {
 		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
-		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable} // host a wants the same certificates as b
+		// While host a is reachable, it also reports that it wants the same certificates as b.
+		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable}
 		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, seenLocks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
@@ -120,7 +124,7 @@ func TestRetryDelayAfterFailures(t *testing.T) {
 		want        time.Duration // the delay before the next attempt
 	}{
 		{caError(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
-		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
+		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},  // 1, 4, 16 and then 64 minutes
 		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},  // the limit
 		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour}, // a quarter of the remaining time
 		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},    // 1, 4 and then 16 hours

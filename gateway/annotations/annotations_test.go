@@ -65,7 +65,7 @@ func TestRisks(t *testing.T) {
 			t.Errorf("risk of %s is %q, want %q", name, risks[name], want)
 		}
 	}
-	reader := all.NewReader("") // "" selects the default prefix
+	reader := all.NewReader("") // "" selects the default prefix, nginx.ingress.kubernetes.io
 	if reader.Knows("no-such-thing") {
 		t.Error("the reader knows an annotation that does not exist")
 	}
@@ -77,8 +77,9 @@ func TestRisks(t *testing.T) {
 // Read returns the parsed values, and a fault for each annotation that has a problem. Annotations with other prefixes cause no fault.
 func TestReadParsesOnlyItsOwnPrefix(t *testing.T) {
 	values, faults := all.NewReader("").Read(map[string]string{
-		"nginx.ingress.kubernetes.io/use-regex":               "true",
-		"nginx.ingress.kubernetes.io/rewrite-target":          "/$1",
+		"nginx.ingress.kubernetes.io/use-regex":      "true",
+		"nginx.ingress.kubernetes.io/rewrite-target": "/$1",
+		// Booleans are parsed as by strconv.ParseBool, so "0" is false, and "T" and "TRUE" are true.
 		"nginx.ingress.kubernetes.io/ssl-redirect":            "0",
 		"nginx.ingress.kubernetes.io/force-ssl-redirect":      "T",
 		"nginx.ingress.kubernetes.io/preserve-trailing-slash": "TRUE",
@@ -129,6 +130,7 @@ func TestReadReportsInvalidAndUnknownAnnotations(t *testing.T) {
 	}
 }
 
+// Each unknown name maps to the name that its fault must suggest. "" means that no name is similar enough.
 func TestMisspelledNamesGetASuggestion(t *testing.T) {
 	r := all.NewReader("")
 	for misspelled, hint := range map[string]string{
@@ -217,8 +219,8 @@ func FuzzParseRewriteTarget(f *testing.F) {
 	})
 }
 
-// FuzzRead checks that no annotation's parser panics, and that a rejected value leaves the result unchanged,
-// unless it is replaced by the annotation's maximum.
+// FuzzRead checks that no annotation's parser panics, and that a rejected value leaves the result unchanged. The exception is a value that
+// is too large, which some annotations replace with their maximum.
 func FuzzRead(f *testing.F) {
 	for _, a := range all.Annotations() {
 		f.Add(a.Name, a.Example)
@@ -233,9 +235,10 @@ func FuzzRead(f *testing.F) {
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
-		// Skip values that parse by themselves, and are rejected only for a conflict with other annotations.
+		// A value that parses by itself may still be rejected for a conflict with other annotations. Such a fault is not checked here.
 		if len(faults) == 1 && !valueParses(all.Annotations(), name, value) {
-			// The kind Defaulted covers both the default and the maximum as a replacement. Only the message tells them apart.
+			// A fault has the kind Defaulted if the value was replaced, either with the default or with the maximum. Only the message tells the two
+			// apart.
 			capped := faults[0].Kind == annotations.Defaulted && !strings.Contains(faults[0].Message, "the default is used")
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)

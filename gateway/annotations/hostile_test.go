@@ -123,6 +123,7 @@ func TestHostileValues(t *testing.T) {
 		"": annotations.RoutingAnnotations(), annotations.ServicePrefix + "/": annotations.ServiceAnnotations(),
 	} {
 		for _, a := range list {
+			// Hostile wraps the annotation's example in injection attempts, and passes each to Parse.
 			filtertest.Hostile(t, prefix+a.Name, a.Example, grammarsByName[prefix+a.Name], a.Parse)
 		}
 	}

@@ -16,8 +16,8 @@ func readOne(name, value string) (annotations.Values, []annotations.Fault) {
 	return all.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
 }
 
-// ingress-nginx still serves an Ingress that has one of these invalid values. So headgate only warns,
-// and uses the replacement. An empty replacement means the annotation's default.
+// ingress-nginx still serves an Ingress that has one of these invalid values. So headgate only warns, and uses a replacement value. Each
+// case has the annotation's name, the invalid value and the replacement. An empty replacement means the annotation's default.
 func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 	for _, test := range []struct{ name, value, replacement string }{
 		// Malformed values.
@@ -43,7 +43,7 @@ func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 		got, faults := readOne(test.name, test.value)
 		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted {
 			t.Errorf("%s: %q: want one fault of the kind Defaulted, got %+v", test.name, test.value, faults)
-		} else if !strings.Contains(faults[0].Message, test.replacement+" is used") {
+		} else if !strings.Contains(faults[0].Message, test.replacement+" is used") { // also matches "the default is used"
 			t.Errorf("%s: %q: want a message that names the replacement, got %q", test.name, test.value, faults[0].Message)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -57,7 +57,7 @@ func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
 		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes",
-		"proxy-ssl-verify": "true", // it takes "on" or "off", and verifies backends against the proxy-ssl-secret below
+		"proxy-ssl-verify": "true", // the valid values are "on" and "off"; this one protects something only with proxy-ssl-secret, as below
 	} {
 		_, faults := all.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {
@@ -85,6 +85,7 @@ func TestErrorsDoNotQuotePastedSecrets(t *testing.T) {
 		"auth-secret": "ann:hunter2", "auth-tls-secret": "hunter2 AA==", "auth-type": "Basic hunter2",
 		"auth-snippet": "proxy_set_header X-Key a;hunter2;",
 	} {
+		// Start from valid annotations for authentication, and add or replace the one under test.
 		in := map[string]string{prefix + "auth-url": "http://auth.test/", prefix + "auth-type": "basic", prefix + "auth-secret": "users"}
 		in[prefix+name] = value
 		_, faults := all.NewReader("").Read(in)

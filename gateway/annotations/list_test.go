@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// A list annotation skips invalid entries instead of rejecting the value, so TestHostileValues cannot check much about it.
-// FuzzLists checks that the remaining entries contain only harmless characters, and that no wildcard appears from nowhere.
+// An annotation that holds a list, such as server-alias, skips invalid entries instead of rejecting the whole value. FuzzLists checks that
+// the remaining entries contain only harmless characters, and that no wildcard appears from nowhere.
 func FuzzLists(f *testing.F) {
 	// Each hostile value is a template for an injection attempt, in which %s stands for a valid value.
 	for _, pattern := range filtertest.HostileValues() {
@@ -21,6 +21,7 @@ func FuzzLists(f *testing.F) {
 	reader := all.NewReader("x")                     // reads the annotations with the prefix "x/"
 	f.Fuzz(func(t *testing.T, value string) {
 		values, _ := reader.Read(map[string]string{"x/server-alias": value})
+		// A wildcard entry is acceptable only if the value contains a "*", or if the value is blank.
 		mayHaveWildcard := strings.Contains(value, "*") || blank.MatchString(value)
 		for _, entry := range values.Aliases.Entries {
 			if !harmless.MatchString(entry) {

@@ -6,8 +6,10 @@ import (
 	"testing"
 )
 
+// ParseRemoteURL parses the URL of a server that the proxy itself calls, such as an authentication service. It may contain nginx variables.
 func TestParseRemoteURL(t *testing.T) {
-	// The expected results are printed structs with the fields TLS, Host, Port and Target.
+	// The expected results are printed structs with the fields TLS, Host, Port and Target (the path and query). In the target, $name becomes
+	// ${name}. In the hostname, $http_host becomes $host.
 	for value, want := range map[string]string{
 		"HTTPS://Auth.Example.":           "&{true auth.example 443 }",
 		"http://[2001:DB8::1]:81?a=$args": "&{false 2001:db8::1 81 ?a=${args}}",
@@ -18,7 +20,8 @@ func TestParseRemoteURL(t *testing.T) {
 			t.Errorf("%s: %v, %v; want %s", value, got, err, want)
 		}
 	}
-	// Invalid URLs. The word "hidden" stands for a secret, which the error must not quote.
+	// Invalid URLs. The word "hidden" stands for a secret, which the error must not quote. "http://$arg_to/" and "http://a$http_x" would let a
+	// client choose the server.
 	for _, value := range []string{
 		"a.example", "ftp://a/", "http://", "http://./", "http://a..b/", "http://*.a/", "http://a:0/", "http://a:65536/",
 		"http://[1]/", "http://unix:/x",

@@ -32,6 +32,7 @@ func TestValidAndInvalidValues(t *testing.T) {
 				"10.0.0.0/8", "0.0.0.0/0,::/0", " 10.1.2.3/8 , 192.0.2.7,\n::1, ::ffff:10.0.0.0/104", strings.Repeat("10.0.0.1,", 4999) + "10.0.0.1",
 			},
 			map[string]string{
+				// "neither" is from the message that an entry is neither an address nor a network.
 				"10.0.0.0/8,": "comma", ",": "comma", " ": "10.0.0.0/8", "10.0.0.0/33": "neither", "10.0.0.0/8 11.0.0.0/8": "commas",
 				"10.0.0/8": "neither", "fe80::1%eth0": "neither",
 				"10.0.0.0/8,example.com": "example.com", "all": "neither", "10.0.0.0/-1": "neither", "010.0.0.1": "neither",
@@ -221,6 +222,7 @@ func TestParseHashBy(t *testing.T) {
 			t.Errorf("%q: error %v, parts (-want +got):\n%s", in, err, diff)
 		}
 	}
+	// Each invalid value maps to a text that its error must contain.
 	for in, hint := range map[string]string{
 		"": "empty", "text": "no variable", "$": "cannot be hashed", "$$host": "cannot be hashed", "$no_such_thing": "$request_uri",
 		"$hostname": "cannot be hashed", "${host": "brace", "${ho st}": "letters", "${}": "cannot be hashed", "$http_": "cannot be hashed",
@@ -232,6 +234,7 @@ func TestParseHashBy(t *testing.T) {
 	}
 }
 
+// An accepted value must consist of well-formed parts, and have at least one variable.
 func FuzzParseHashBy(f *testing.F) {
 	for _, s := range []string{"$request_uri", "a-${host}b$", "$http_x_y", "$cookie_C$arg_q", "$$", "${", "$host\n", "\xff$uri"} {
 		f.Add(s)
@@ -266,6 +269,7 @@ func FuzzParseHashBy(f *testing.F) {
 	})
 }
 
+// ParseNextUpstream returns the conditions for a retry as a bit set, and separately whether the word non_idempotent is present.
 func TestParseNextUpstream(t *testing.T) {
 	for in, want := range map[string]model.RetryOn{
 		"error": model.RetryError, "error timeout": model.RetryError | model.RetryTimeout,
@@ -282,6 +286,7 @@ func TestParseNextUpstream(t *testing.T) {
 	if on != model.RetryError || !nonIdempotent || err != nil {
 		t.Errorf("non_idempotent: %b, %v, %v", on, nonIdempotent, err)
 	}
+	// Each invalid value maps to a text that its error must contain.
 	for in, hint := range map[string]string{
 		"": "empty", "off off": "alone", "error off": "alone", "http_200": "not a valid condition", "non_idempotent": "when",
 	} {
@@ -304,8 +309,11 @@ func TestParseRetryBudget(t *testing.T) {
 	}
 }
 
-// TestCombinationsOfAnnotations checks annotations that are valid by themselves, but may conflict with others (Invalid)
-// or have no effect without them (NoEffect). The fault Defaulted means that an invalid value was replaced by the default.
+// TestCombinationsOfAnnotations checks annotations that are valid by themselves, but depend on others. Each case lists the expected faults
+// by annotation. There are three kinds:
+//   - Invalid: the value conflicts with another annotation.
+//   - NoEffect: the annotation does nothing without another one.
+//   - Defaulted: an invalid value was replaced by the default or the maximum.
 func TestCombinationsOfAnnotations(t *testing.T) {
 	type set map[string]string
 	for name, test := range map[string]struct {
@@ -368,7 +376,7 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 			}
 		}
 		if len(got) == 0 {
-			got = nil
+			got = nil // cmp.Diff tells an empty map from the nil map of a case without faults
 		}
 		if diff := cmp.Diff(test.faults, got); diff != "" {
 			t.Errorf("%s: faults (-want +got):\n%s", name, diff)
@@ -376,6 +384,7 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 	}
 }
 
+// The reader for Services parses only the prefix headgate.io, and reports an unknown name with that prefix.
 func TestServiceReader(t *testing.T) {
 	values, faults := annotations.NewServiceReader().Read(map[string]string{
 		"headgate.io/load-balance": "p2c", "headgate.io/eject": "off", "headgate.io/slow-start": "30s", "headgate.io/nonsense-of-mine": "x",

@@ -13,12 +13,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These manifests belong to an old gateway. A migration converts such "originals" into routes for headgate ("copies").
-// The tests check that a route fails closed (rejects all requests) when the old gateway later gets access rules that the route lacks.
-//
-// A copy has an annotation with fingerprints of its originals' access rules. DetectEdits compares them with the current objects. Its last
-// argument is the list "policies" of headgate.yaml. FailClosedRefs then returns a non-empty list for a route (a claim.Claim) that must
-// fail closed.
+// A migration converts the objects of an old gateway ("originals") into routes for headgate ("copies"). The tests check that a route fails
+// closed (rejects all requests) when the old gateway later gets access rules that the route lacks. That works in three steps:
+//  1. The migration gives a copy an annotation with fingerprints of its originals' access rules.
+//  2. DetectEdits compares the fingerprints with the current objects. Its last argument is the list "policies" of headgate.yaml.
+//  3. FailClosedRefs takes a parsed route (a claim.Claim), and returns a non-empty list if that route must fail closed.
+
+// These manifests are originals.
 const (
 	originalRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: shop, name: web},
  spec: {parentRefs: [{name: lan}], hostnames: [web.test], rules: [{backendRefs: [{name: app}]}]}}`
@@ -31,6 +32,7 @@ const (
 		`default}, spec: {clientAuth: {}}}`
 )
 
+// snapshotFromYAML reads manifests in YAML's flow style. One argument may hold several manifests, separated by commas.
 func snapshotFromYAML(t *testing.T, documents ...string) *snapshot.Snapshot {
 	t.Helper()
 	var manifests []map[string]any
@@ -59,6 +61,7 @@ func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
 		from, to       string // a text replacement in the originals; replacing a manifest with "{}" deletes it
 		wantFailClosed bool
 	}{
+		// These edits delete an original, or affect who may access what.
 		{allowAllPolicy, "{}", true},
 		{originalRoute, "{}", true},
 		{originalGateway, "{}", true},
@@ -68,6 +71,7 @@ func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
 		{"backendRefs", "matches: [{method: GET}], backendRefs", true},
 		{"backendRefs", "filters: [{extensionRef: {kind: Middleware, name: login}}], backendRefs", true},
 		{"spec: {}", "spec: {tls: {frontend: {default: {validation: {caCertificateRefs: [{name: ca}]}}}}}", true},
+		// These edits do not affect access to what the copy serves.
 		{"backendRefs", "matches: [{path: {type: PathPrefix, value: /}}], backendRefs", false}, // the API server's default
 		{"backendRefs", "timeouts: {request: 5s}, backendRefs", false},
 		{"name: app", "name: newer", false},
@@ -97,6 +101,7 @@ func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	}
 	hosts := []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}}
 	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}, Hosts: hosts}
+	// ListedClass says that headgate serves this Ingress of Traefik's class directly, without a copy.
 	neighbor := &claim.Claim{Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/open").Key}, ListedClass: "traefik", Hosts: hosts}
 
 	withNewPath := strings.Replace(original, "{path: /admin}", "{path: /admin}, {path: /api}", 1)
@@ -111,8 +116,9 @@ func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	}
 }
 
-// A Traefik object with access rules appears after the migration. An Ingress that headgate has adopted from Traefik must fail closed
-// only if the object is in the same namespace, applies to the same host, and has not been converted or accepted.
+// A Traefik object with access rules appears after the migration. headgate serves an Ingress of Traefik's class directly, so it has
+// "adopted" that Ingress. The Ingress must fail closed only if the object is in the same namespace, applies to the same host, and has not
+// been converted or accepted. An object that is neither converted nor accepted is always reported as a problem.
 func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 	adopted := &claim.Claim{
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
@@ -128,10 +134,12 @@ func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 		"other namespace": {strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), false, true},
 		"other host":      {strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), false, true},
 		"accepted":        {strings.Replace(ingressRouteWithLogin, "name", accepted, 1), false, false},
-		// FromAnnotation names the original without a fingerprint. It counts only in the original's own namespace.
+		// Release 0.4 marked a copy with FromAnnotation, which names the original without a fingerprint. Such a copy counts only if it is in the
+		// original's namespace.
 		"copy from release 0.4":   {ingressRouteWithLogin + "," + copyManifest("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
 		"copy in other namespace": {ingressRouteWithLogin + "," + copyManifest("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
-		"default TLSOption":       {clientAuthTLSOption, true, true},
+		// The TLSOption named "default" applies to every host.
+		"default TLSOption": {clientAuthTLSOption, true, true},
 	} {
 		s := snapshotFromYAML(t, c.objects)
 		edits := DetectEdits(s, NewObjects(s), nil)

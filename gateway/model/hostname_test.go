@@ -38,6 +38,7 @@ func TestParseHostName(t *testing.T) {
 	}
 }
 
+// A wildcard covers exactly one label. The empty hostname covers every name.
 func TestCovers(t *testing.T) {
 	for _, c := range []struct {
 		host model.HostName
@@ -55,6 +56,8 @@ func TestCovers(t *testing.T) {
 	}
 }
 
+// An accepted name must parse to itself again, and have only valid characters and labels. The seeds \u017f (long s) and \u212a (Kelvin
+// sign) are non-ASCII letters that Unicode case folding maps to ASCII.
 func FuzzParseHostName(f *testing.F) {
 	for _, s := range []string{
 		"", "a.example", "*.A.example", "10.0.0.1", "a..b", "a_b", "*", "a.example.", "a\nb", "\u017f.example", "\u212a.example",
@@ -77,7 +80,7 @@ func FuzzParseHostName(f *testing.F) {
 		if hasInvalidCharacter || hasEmptyLabel {
 			t.Errorf("%q was accepted as %q", s, string(h))
 		}
-		if strings.Count(string(h), "*") > 1 || strings.LastIndex(string(h), "*") > 0 {
+		if strings.Count(string(h), "*") > 1 || strings.LastIndex(string(h), "*") > 0 { // "*" may only be the first character
 			t.Errorf("%q has a wildcard in a wrong place", string(h))
 		}
 	})

@@ -20,8 +20,8 @@ func parseCIDRs(text string) []netip.Prefix {
 	return all
 }
 
-// Each case has the allowed CIDRs, the denied CIDRs, addresses that must be admitted, and addresses that must be rejected.
-// Most addresses lie at the boundary of a network.
+// Each case has four space-separated lists: the allowed CIDRs, the denied CIDRs, addresses that must be admitted, and addresses that must
+// be rejected. "-" means that a list of CIDRs is not configured. Most addresses lie at the boundary of a network.
 func TestIPAllowListContains(t *testing.T) {
 	for name, c := range map[string]struct{ allow, deny, admitted, rejected string }{
 		"nobody is kept out":     {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
@@ -29,6 +29,7 @@ func TestIPAllowListContains(t *testing.T) {
 		"only IPv4":              {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
 		"only IPv6":              {"::/0", "-", "::1", "1.2.3.4 ::ffff:1.2.3.4"},
 		"first and last address of a network": {
+			// ::a00:1 ends in the bytes of 10.0.0.1, but is an IPv6 address.
 			"10.0.0.0/8 192.0.2.7/32", "-", "10.0.0.0 10.255.255.255 192.0.2.7", "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1",
 		},
 		"deny overrides allow": {
@@ -57,7 +58,7 @@ func TestIPAllowListContains(t *testing.T) {
 				t.Errorf("%s: %s is let in by %+v", name, a, list)
 			}
 		}
-		if list == nil { // nil allows everyone
+		if list == nil { // NewIPAllowList returns nil if everyone is allowed, and a nil list has no ID to check
 			continue
 		}
 		if list.ID == "" {

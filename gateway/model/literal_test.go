@@ -8,8 +8,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Each regex maps to the lower-case prefix that all its matches must start with. "" means that no prefix is certain.
-// Many cases hide a "(" in an escape, a class or a comment, so that a naive parser would miss the top-level "|" after it.
+// Each regex maps to the lower-case prefix that all its matches must start with. "" means that no prefix is certain. That is the result for
+// a regex with a top-level "|", such as "/a|/b", and for a regex that is malformed or too complex to be sure.
+//
+// Many cases hide a "(" in an escape, a class or a comment. A naive parser would take it for the start of a group, and would miss that the
+// "|" after it is at the top level.
 func TestLiteralStart(t *testing.T) {
 	for pattern, want := range map[string]string{
 		"/":                     "/",
@@ -27,14 +30,14 @@ func TestLiteralStart(t *testing.T) {
 		`/a\(b|c`:               "",
 		`/a\(b\|c`:              "/a(b|c",
 		`/a\d`:                  "/a",
-		`/a[](]|b`:              "", // a "]" at the start of a class is a literal, so the class includes the "("
-		`/a[]|(]b`:              "/a",
+		`/a[](]|b`:              "",   // a "]" at the start of a class is a literal, so the class includes the "("
+		`/a[]|(]b`:              "/a", // the "|" is inside the class
 		`/a[[:alpha:](]|b`:      "",
 		`/a\Q(\E|b`:             "",
 		`/a\c(|b`:               "", // \c turns the next character into a control character
-		"/a(?x)# (\n|b":         "",
-		"/a(?#()|b":             "",
-		"/a(*FAIL:()|b":         "",
+		"/a(?x)# (\n|b":         "", // after (?x), "#" starts a comment that ends with the line
+		"/a(?#()|b":             "", // (?#…) is a comment
+		"/a(*FAIL:()|b":         "", // the "(" is the argument of the PCRE verb FAIL
 		"/a(?:b|c)":             "/a",
 		"/a(?<name>b|c)":        "/a",
 		"/straße":               "/stra", // the prefix ends at the first non-ASCII character
@@ -49,7 +52,8 @@ func TestLiteralStart(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
-		// The first length bytes of the pattern, without a leading "(?-i)" and without their backslashes, must spell the same prefix.
+		// length is the size of the prefix as the pattern writes it. For example, the prefix "/a.b" is written as `(?-i)/A\.b`. So those bytes,
+		// without a leading "(?-i)" and without their backslashes, must spell the prefix.
 		start := strings.TrimPrefix(pattern[:length], caseSensitivePrefix)
 		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(start, "$1")
 		if strings.ToLower(written) != got {
@@ -58,9 +62,9 @@ func TestLiteralStart(t *testing.T) {
 	}
 }
 
-// CanCombineRegex reports whether a regex can be combined with others by "|". Back references, named or counted groups,
-// options and malformed patterns must prevent that.
-func TestJoins(t *testing.T) {
+// CanCombineRegex reports whether a regex can be combined with others by "|". It must return false for back references, named groups,
+// groups with a count such as "(ab){200}", options such as "(?i)", and malformed patterns.
+func TestCanCombineRegex(t *testing.T) {
 	for pattern, want := range map[string]bool{
 		"/a|/b": true, "/[a-z]{2}/x(/|$)(.*)": true, "(?-i)/a(?:/|\\z)": true, "/a(?=b)(?<!c)": true, `/a\(`: true,
 		`/(.)\1`: false, `/(?<n>.)\k<n>`: false, "/(?<n>.)": false, "/(ab){200}": false, "/(?i)a": false, "/(?|(a)|(b))": false, `/\Q(`: false,
@@ -80,9 +84,10 @@ func TestEveryMatchHasTheLiteralPrefix(t *testing.T) {
 	paths := rapid.SliceOfN(rapid.SampledFrom([]string{"/", "a", "A", "b", ".", "(", "|", "]", "1"}), 0, 6)
 	rapid.Check(t, func(t *rapid.T) {
 		pattern := "/" + strings.Join(rapid.SliceOfN(rapid.SampledFrom(pieces), 0, 9).Draw(t, "pattern"), "")
+		// The router's regexes ignore case, and are anchored at the start of the path.
 		compiled, err := regexp.Compile("(?i)^(?:" + pattern + ")")
 		if err != nil {
-			return
+			return // the random pieces do not form a valid regex
 		}
 		literal, _ := LiteralStart(pattern)
 		path := "/" + strings.Join(paths.Draw(t, "path"), "")

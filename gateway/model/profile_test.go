@@ -39,14 +39,15 @@ func FuzzParseCiphers(f *testing.F) {
 			t.Errorf("%q was changed to %q", s, got)
 		}
 		const harmless = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-+!:@="
-		if strings.Trim(s, harmless) != "" {
+		if strings.Trim(s, harmless) != "" { // Trim stops at the first character from each end that is not harmless
 			t.Errorf("%q is accepted, although it contains an unsafe character", s)
 		}
 	})
 }
 
-// A value may refer only to certain nginx variables, which exclude $http_authorization and $http_cookie. A value that is exactly one
-// variable is stored in Variable. Otherwise it is stored in Value, with each variable in the form ${name}.
+// The value of a FastCGI parameter may refer only to certain nginx variables, which exclude $http_authorization and $http_cookie. A value
+// that is exactly one variable is stored in the field Variable. Any other value is stored in the field Value, with each variable in the
+// form ${name}.
 func TestParseFastCGIParam(t *testing.T) {
 	for _, c := range []struct {
 		name, value string
@@ -74,6 +75,7 @@ func TestParseFastCGIParam(t *testing.T) {
 			t.Errorf("%.20q=%.20q: got %+v, %v; want ErrFastCGI", c.name, c.value, got, err)
 		}
 	}
+	// The FastCGI index must be a plain file name.
 	for in, good := range map[string]bool{"index.php": true, "": false, "a/b": false, "a b": false, "$x": false, "a;": false} {
 		if _, err := ParseFastCGIIndex(in); (err == nil) != good {
 			t.Errorf("index %q: %v", in, err)
@@ -81,9 +83,11 @@ func TestParseFastCGIParam(t *testing.T) {
 	}
 }
 
-// Each backend protocol and TLS identity needs its own keepalive pool. The map's keys are the expected pool names.
-// A Profile is the set of nginx settings of a route. Its pool is "" for plain HTTP, a suffix such as "_grpc" for a group of numbered pools
-// ("07_grpc"), or the full name of a single pool.
+// Each backend protocol and TLS identity needs its own keepalive pool. A Profile is the set of nginx settings of a route, and its method
+// Pool names the pool. The map's keys are the expected results:
+//   - "" for plain HTTP;
+//   - a suffix such as "_grpc", which the proxy completes to the name of one of many numbered pools, such as "07_grpc";
+//   - the full name of a single pool.
 func TestPool(t *testing.T) {
 	for want, p := range map[string]Profile{
 		"":                      {Protocol: ProtocolHTTP, Buffering: true},

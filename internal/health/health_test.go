@@ -41,8 +41,8 @@ func TestEachCodeHasOneCompleteKind(t *testing.T) {
 	}
 }
 
-// The displayed list must start with the host's own fault, and must cut the 1000 route conditions to ten, so that the condition about
-// the other host stays visible.
+// The list has one condition about another host ("partner"), 1000 about routes, and one about this host's own fault. The displayed list
+// must start with the own fault. It must cut the route conditions to ten, so that the condition about the other host stays visible.
 func TestManyConditionsOfOneCodeHideNoOther(t *testing.T) {
 	list := List{New(MemberDown, "partner")}
 	list.AddEach(RouteFailing, slices.Repeat([]string{"route"}, 1000))

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// Each Backoff maps to its successive delays, in nanoseconds. The default Factor is 2. Next computes a delay from the previous one, and
+// Delay from the number of retries, and both must agree.
 func TestDelaysGrowUpToTheMaximum(t *testing.T) {
 	for backoff, delays := range map[Backoff][]time.Duration{
 		{Initial: 1, Max: 5}:                 {1, 2, 4, 5, 5},

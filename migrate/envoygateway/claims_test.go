@@ -2,8 +2,8 @@ package envoygateway
 
 import "testing"
 
-// A migration report may print a JSON Web Key Set (Value.Text) only if it has nothing but public keys. Shared secrets ("k"), private
-// keys ("d") and unparsable input must be in Value.Hidden.
+// keySetValue puts the text of a JSON Web Key Set either into the field Text, which a migration report prints, or into the field Hidden. It
+// may use Text only if the set has nothing but public keys. Shared secrets ("k"), private keys ("d") and unparsable input must be hidden.
 func TestOnlyPublicKeysAreShownInReports(t *testing.T) {
 	for keys, wantShown := range map[string]bool{
 		`{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}`:       true,

@@ -22,7 +22,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected parts of testdata")
 
-// testOptions returns options with a fixed time. They treat every annotation as known, and have a compatibility note for limit-rps.
+// testOptions returns options with a fixed time. CompatibilityNote returns the note for an annotation, and whether headgate knows the
+// annotation. Here, every annotation is known, and only limit-rps has a note.
 func testOptions() Options {
 	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), CompatibilityNote: func(name string) (string, bool) {
 		return map[string]string{"limit-rps": "Counted for each edge host."}[name], true
@@ -42,10 +43,11 @@ func TestGoldens(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// Compare whole archives: remove the files under want/, append the actual output in their place, and expect the original text.
 			want := string(txtar.Format(archive))
 			archive.Files = slices.DeleteFunc(archive.Files, func(f txtar.File) bool { return strings.HasPrefix(f.Name, "want/") })
 			result := migrateArchive(t, archive)
-			loadGeneratedConfig(t, result)
+			loadGeneratedConfig(t, result) // called only to validate the configuration
 			assertNoSecrets(t, result)
 			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: result.Config},
 				txtar.File{Name: "want/report.txt", Data: result.Page().Text()})
@@ -130,6 +132,7 @@ func deployment(name, containerFields string) string {
 
 const defaultArgs = "args: [/nginx-ingress-controller]"
 
+// inputOf returns an input with one file, in.yaml. Objects without a namespace are in "default".
 func inputOf(text string) *Input {
 	in := NewInput()
 	in.AddFile("in.yaml", []byte(text), "default")
@@ -139,6 +142,7 @@ func inputOf(text string) *Input {
 // Each case starts the controller in a different way, and gives the value that must be parsed for --configmap.
 // As in Kubernetes, $(NAME) expands an environment variable, $$ escapes the dollar sign, and an unknown variable stays as it is.
 func TestControllerFlagsAreParsed(t *testing.T) {
+	// The Deployment is in the namespace "edge", so NS is "edge" and MAP is "edge/settings".
 	const env = "env: [{name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}, {name: MAP, value: $(NS)/settings}], "
 	for fields, want := range map[string]string{
 		`args: [/nginx-ingress-controller, --configmap=$(NS)/settings]`:                                  "edge/settings",
@@ -156,13 +160,14 @@ func TestControllerFlagsAreParsed(t *testing.T) {
 }
 
 func TestChoosingAController(t *testing.T) {
+	// These Deployments only resemble ingress-nginx: F5's controller, and a program that has the controller's name in an argument.
 	unrelatedDeployments := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") +
 		deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
 	twoControllers := deployment("a", defaultArgs) + deployment("b", defaultArgs)
 	for _, c := range []struct{ manifests, controller, wantErr string }{
 		{unrelatedDeployments, "", "found no Deployment or DaemonSet"},
 		{"kind: [", "", "in.yaml:1: this is not YAML"},
-		{twoControllers, "", "--controller deployment/edge/b"},
+		{twoControllers, "", "--controller deployment/edge/b"}, // the error suggests how to choose one
 		{twoControllers, "edge/c", `there is no controller "edge/c"`},
 		{twoControllers, "daemonset/edge/a", "there is no controller"},
 	} {
@@ -181,7 +186,7 @@ func TestChoosingAController(t *testing.T) {
 // Two different manifests of one object must be reported, because the first may be only a patch. If a patch were mistaken for the
 // whole controller, its ConfigMap and thus its global authentication would be lost. An identical copy is harmless.
 //
-// The table maps the expected finding ("" for none) to the files, each given as name and content.
+// The table maps the text of the expected finding in the report ("" for none) to the input files.
 func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 	type inputFile struct{ name, content string }
 	base := inputFile{"base/controller.yaml", deployment("a", defaultArgs)}
@@ -209,13 +214,14 @@ func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 	}
 }
 
-// ingress-nginx ignores an Ingress that has an annotation above annotations-risk-level, whose default depends on the version. headgate
-// serves such an Ingress, so the report must list the difference. A snippet has the risk Critical, and server-alias has High. Version
-// 1.11 allows Critical by default, and version 1.15 only High. The summary counts an Ingress as Alike if both gateways treat it the same.
+// ingress-nginx ignores an Ingress that has an annotation whose risk is above the setting annotations-risk-level. headgate serves such an
+// Ingress, so the report must list the difference.
+//
+// A snippet has the risk Critical, and server-alias has High. By default, version 1.11 allows Critical, and version 1.15 only High.
 func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 	for _, c := range []struct {
 		version, settings, annotation string
-		ignored                       bool
+		ignored                       bool // ingress-nginx ignores the Ingress
 	}{
 		{"1.15.1", "", `configuration-snippet: "more_set_headers 'A: b';"`, true},
 		{"1.11.5", "", `configuration-snippet: "more_set_headers 'A: b';"`, false},
@@ -223,6 +229,7 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		{"1.15.1", "", "server-alias: b.test", false},
 		{"1.11.5", "annotations-risk-level: Medium", "server-alias: b.test", true},
 	} {
+		// The input is a controller of c.version, its ConfigMap with c.settings, and one Ingress with c.annotation.
 		r, err := Migrate(inputOf(deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)+`---
 {apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", `+c.settings+`}}
 ---
@@ -237,6 +244,7 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		if reported := strings.Contains(text, "ignores the whole Ingress"); reported != c.ignored {
 			t.Errorf("%+v: the report says that ingress-nginx ignores the Ingress: %t\n%s", c, reported, text)
 		}
+		// Alike is the number of Ingresses that both gateways treat the same.
 		if differs := r.Summary.Alike == 0; differs != c.ignored {
 			t.Errorf("%+v: the summary counts the Ingress as different: %t\n%s", c, differs, text)
 		}
@@ -245,6 +253,7 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 
 func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 	opts := testOptions()
+	// Pass each setting as --set, and also apply it to the default configuration, which gives the expected result.
 	want := config.Default()
 	for key, value := range map[string]string{
 		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8",
@@ -266,6 +275,8 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 	if changed := want.Changes(loadGeneratedConfig(t, r)); len(changed) > 0 {
 		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
 	}
+	// Each of these invalid --set options maps to a part of the expected error. vip.groups is a list of objects, so the error tells the user
+	// to write it into headgate.yaml afterwards.
 	for set, want := range map[string]string{
 		"vip": "write key=value", "vip.adresses=x": "unknown key", "vip.groups=x": "afterwards", "vip.priority=high": "not a number",
 		"vip.priority=999": "out of range",
@@ -278,6 +289,8 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 	}
 }
 
+// The input has the secret "hunter2" (base64: aHVudGVyMg==) in flags, Secrets, ConfigMaps and annotations. Many of these values are
+// invalid, so that the report has a reason to quote them.
 func TestSecretsAreNeverShown(t *testing.T) {
 	text := deployment("a", `args: [/nginx-ingress-controller, --configmap=edge/settings, --maxmind-license-key=hunter2,
 	    "--maxmind-mirror hunter2",
@@ -303,7 +316,8 @@ data:
   main-snippet: env TOKEN=hunter2;
   proxy-set-headers: edge/headers
 `
-	// Add one Ingress for each entry. "P/" is replaced with the annotation prefix of ingress-nginx.
+	// Add one Ingress for each of the seven entries. "P/" is replaced with the annotation prefix of ingress-nginx. The loop puts "P/" before
+	// the first annotation of an entry.
 	for i, annotations := range []string{
 		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`,
 		`auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
@@ -328,6 +342,7 @@ data:
 }
 
 func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
+	// The file name, a flag and a hostname contain HTML. In YAML, "\e[2J" is the escape sequence that clears a terminal.
 	in := NewInput()
 	in.AddFile("<img src=x>.yaml", []byte(deployment("a", `args: [/nginx-ingress-controller, "--<script>\e[2J"]`)+
 		`---
@@ -362,8 +377,8 @@ func TestSubtractNetworksReturnsTheComplement(t *testing.T) {
 		}
 		blocked := subtractNetworks(netip.MustParsePrefix("0.0.0.0/0"), allowed)
 		for lastOctet := range 256 {
-			has := func(network netip.Prefix) bool { return network.Contains(address(lastOctet)) }
-			if slices.ContainsFunc(allowed, has) == slices.ContainsFunc(blocked, has) {
+			containsAddress := func(network netip.Prefix) bool { return network.Contains(address(lastOctet)) }
+			if slices.ContainsFunc(allowed, containsAddress) == slices.ContainsFunc(blocked, containsAddress) {
 				t.Fatalf("%v is in both or neither of %v and %v", address(lastOctet), allowed, blocked)
 			}
 		}

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// controllerBehindService is the template of an ingress-nginx installation. Tests replace SERVICE with fields of the Service's spec,
-// and HOSTPORT with an optional hostPort field.
+// controllerBehindService is the template of an ingress-nginx installation. Tests replace SERVICE with fields of the Service's spec. They
+// replace " HOSTPORT" with a field such as ", hostPort: 80", or with nothing.
 const controllerBehindService = `
 apiVersion: apps/v1
 kind: Deployment
@@ -56,7 +56,7 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 			if reportsPrivate != c.wantBlocked {
 				t.Errorf("reports a private controller: %t, want %t:\n%s", reportsPrivate, c.wantBlocked, page)
 			}
-			if c.wantBlocked && result.Ready() {
+			if c.wantBlocked && result.Ready() { // Ready means that the configuration can be used as it is
 				t.Error("all clients are blocked, but the report asks for no manual change")
 			}
 		})
@@ -68,6 +68,7 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 func TestOnlyThePrivateOfTwoClassesIsBlocked(t *testing.T) {
 	in := NewInput()
 	for class, service := range map[string]string{"internal": "type: ClusterIP", "external": "type: LoadBalancer"} {
+		// Each controller gets flags that name its class, and is placed in a namespace that is named after the class.
 		args := "/nginx-ingress-controller, --ingress-class=" + class + ", --controller-class=example.test/" + class
 		fill := strings.NewReplacer("SERVICE", service, " HOSTPORT", "", "/nginx-ingress-controller", args)
 		in.AddFile(class+".yaml", []byte(fill.Replace(controllerBehindService)), class)

@@ -69,10 +69,10 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 			addresses[name] = []netip.Addr{netip.MustParseAddr(address)}
 		}
 	}
-	files := &gitops.Files{Namespace: "shop"}
+	files := &gitops.Files{Namespace: "shop"} // the namespace of objects that name none
 	files.Add("in.yaml", []byte(manifests))
-	input := framework.NewInput(All())
-	// Read parses the files into input. Its result puts any template variables of the files back into the output.
+	input := framework.NewInput(All()) // All lists the supported products
+	// Read parses the files into input. The files may contain template variables, and the result of Read puts them back into the output.
 	restoreVariables := files.Read(input)
 	result, err := convert.Run(t.Context(), input, convert.Options{
 		Products: All(), Restore: restoreVariables, Now: time.Now(), InPlace: inPlace,

@@ -59,6 +59,7 @@ func convertToText(t *testing.T, manifests string) map[string]string {
 		in.Add(framework.NewObject("", manifest, "shop")) // the object has no source file, and "shop" is its default namespace
 	}
 	outputs := map[string]string{}
+	// The conversion calls this function for each setting of headgate.yaml that it needs.
 	recordSetting := func(key, _ string, values ...string) bool {
 		outputs[key] = strings.Join(values, " ")
 		return true // accepts the setting

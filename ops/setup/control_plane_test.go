@@ -20,13 +20,13 @@ func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	extraPorts := []int{9345}
+	extraPorts := []int{9345} // further ports to balance, besides that of the API servers
 	plane, err := ParseControlPlane("[2001:db8::9]:16443=2001:db8::21,2001:db8::22", extraPorts)
 	must(err)
 	// Answers holds the administrator's choices during the setup of one host.
 	firstConfig, err := Answers{ControlPlane: plane, Interface: "eth0", OwnAddress: "2001:db8::11", KeyFile: "/key"}.BuildConfig()
 	must(err)
-	joinString := JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal()
+	joinString := JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal() // Reveal returns the text, including the secret
 	join, err := ParseJoin(joinString)
 	must(err)
 	secondConfig, err := Answers{Interface: "eth1", OwnAddress: "2001:db8::12", KeyFile: "/key"}.BuildJoinConfig(join)
@@ -49,7 +49,7 @@ func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 }
 
 func TestControlPlaneOptionNeedsVIPAndNodes(t *testing.T) {
-	// Even the empty value is an error here, because an extra port (9345) is given.
+	// The values lack the VIP, the nodes, or both. Even the empty value is an error here, because an extra port (9345) is given.
 	for _, value := range []string{"", "192.0.2.9", "192.0.2.9=", "=192.0.2.21"} {
 		if _, err := ParseControlPlane(value, []int{9345}); err == nil {
 			t.Errorf("%q was accepted", value)

@@ -21,7 +21,8 @@ import (
 
 const secretText = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
-// exampleJoin returns a valid Join. Its Addresses are the group's virtual IPs (VIPs). t may be a *testing.T, a *testing.F or a *rapid.T.
+// exampleJoin returns a valid Join. Cluster is the name of the group, Peers are its hosts, and Addresses are its virtual IPs (VIPs). t may
+// be a *testing.T, a *testing.F or a *rapid.T.
 func exampleJoin(t interface{ Fatal(...any) }) Join {
 	secret, err := gossip.ParseSecret(secretText)
 	if err != nil {
@@ -67,7 +68,7 @@ func TestPrintingAJoinRedactsTheSecret(t *testing.T) {
 	j := exampleJoin(t)
 	for _, text := range []string{fmt.Sprint(j), fmt.Sprintf("%+v %#v %q", j, j, j), fmt.Sprint(&j)} {
 		if strings.Contains(text, secretText[:20]) || !strings.Contains(text, "redacted") {
-			t.Errorf("%q", text)
+			t.Errorf("the secret is not redacted in %q", text)
 		}
 	}
 }

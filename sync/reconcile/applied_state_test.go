@@ -10,12 +10,13 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// TestMoment checks that Loop.CurrentState returns the state that the fake nginx really has, and that the result is a copy.
-// "a b" lists the Ingresses to serve. The result has both the desired objects (State), and the loop's record of what it has pushed into
-// nginx's shared memory (Applied). A "pointer" is the name of an object, such as "host/a", and Pointers maps it to the object's hash.
+// Loop.CurrentState must return the state that the fake nginx really has, and the result must be a copy. The result has two parts:
+//   - State has the desired objects, each with a name such as "host/a" (Key) and its JSON (Body).
+//   - Applied is the loop's record of what it has pushed into nginx's shared memory. Its field Pointers maps each object's name to the
+//     hash of its JSON.
 func TestMoment(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		env.startAndServe("a b")
+		env.startAndServe("a b") // starts the loop with the Ingresses a and b
 		state, err := env.loop.CurrentState(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -44,7 +45,7 @@ func TestMoment(t *testing.T) {
 }
 
 // A stopped loop cannot respond, so CurrentState must give up when its context expires, here after one simulated second.
-func TestMomentOfALoopThatDoesNotRun(t *testing.T) {
+func TestCurrentStateOfAStoppedLoopTimesOut(t *testing.T) {
 	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
 		if _, err := env.loop.CurrentState(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("want ErrBusy and the context's timeout, got %v", err)

@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// expiringBuilder reports in each build that a certificate expires at a fixed time, and counts the builds after that time.
+// expiringBuilder wraps the fake that builds the routing model. It reports in each build that a certificate expires at a fixed time, and
+// counts the builds after that time.
 type expiringBuilder struct {
 	*fakeBuilder
 	expiry            time.Time
@@ -32,7 +33,7 @@ func TestCertificateExpiryTriggersOneBuild(t *testing.T) {
 		builder := &expiringBuilder{fakeBuilder: env.builder, expiry: time.Now().Add(time.Minute)}
 		env.cfg.Builder = builder
 		env.start()
-		env.source.setIngresses("a")
+		env.source.setIngresses("a") // triggers the first build, from which the loop learns of the expiry
 		env.wait(time.Minute + 10*time.Second)
 		if got := builder.buildsAfterExpiry.Load(); got != 1 {
 			t.Errorf("%d builds in the ten seconds after the certificate ran out, want 1", got)

@@ -39,8 +39,11 @@ func (c *fakeChecker) Verdicts() []snapshot.Verdict {
 	return c.verdicts
 }
 
-// healthCheckBuilder requests a health check for each virtual host. It makes each verdict visible by adding a host "z-down-<upstream>".
-// The prefix "z-" keeps the list of hosts sorted. The embedded fakeBuilder turns each Ingress into a virtual host of the same name.
+// healthCheckBuilder requests a health check for each virtual host. The embedded fakeBuilder turns each Ingress into a virtual host of the
+// same name.
+//
+// For each verdict, healthCheckBuilder adds a host "z-down-<upstream>", so that the test can see in nginx that the verdict has arrived. The
+// list of hosts must be sorted, and the prefix "z-" puts these hosts last.
 type healthCheckBuilder struct{ *fakeBuilder }
 
 func (b healthCheckBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {

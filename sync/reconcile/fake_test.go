@@ -49,7 +49,7 @@ type fakeNginx struct {
 	dictCapacity     int64            // size of the dict in bytes
 	boots            int              // how often the dict was created, by a start or by a resize
 	dict             dict
-	pusher           string        // the daemon that pushed last
+	pusher           string        // the name of the daemon that pushed last
 	lockHolder       string        // if set, this other daemon holds the push lock
 	noMemory         bool          // reject every push as out of memory
 	unreachable      bool          // the control socket does not respond
@@ -57,8 +57,8 @@ type fakeNginx struct {
 	staleResponses   int           // after a reload, this many responses still come from an old worker
 	oldWorkerReports int           // after a reload, this many responses list an old worker as still active
 	beforeReload     luapush.State // the generation and the Lua version that an old worker reports
-	draining         int           // number of old configurations that still have connections
-	longConnections  bool          // each reload increases draining
+	draining         int           // number of old generations whose workers still have connections
+	longConnections  bool          // old workers keep their connections, so each reload increases draining
 	loseAcks         int           // this many pushes are applied, but their response is lost
 
 	invalidTexts     map[string]string // text in nginx.conf → error message of nginx -t
@@ -71,8 +71,8 @@ type fakeNginx struct {
 	pushTimes                 []time.Time
 }
 
-// dict simulates nginx's shared memory. The JSON of each object (its body) is stored under its hash, and a name such as "host/shop.test"
-// (a pointer) refers to that hash. The revision is the number of the last committed push.
+// dict simulates nginx's shared memory. The JSON of each object is called its body, and is stored under its hash. A pointer maps the
+// object's name, such as "host/shop.test", to that hash. The revision is the number of the last committed push.
 type dict struct {
 	pointers map[string]string // object name → hash
 	bodies   map[string]string // hash → JSON
@@ -96,6 +96,7 @@ func (n *fakeNginx) Changed() <-chan struct{} { return n.changed }
 // HandOver reports whether an upgraded nginx binary has taken over, which never happens in this fake.
 func (n *fakeNginx) HandOver(context.Context) (bool, error) { return false, nil }
 
+// DrainingGenerations returns how many generations of old workers are still running, and how many are allowed.
 func (n *fakeNginx) DrainingGenerations() (current, limit int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -133,7 +134,7 @@ func (n *fakeNginx) recreateDict() {
 	if _, err := os.Stat(n.stateLogPath); err != nil {
 		return
 	}
-	stateLog, _ := statelog.Open(statelog.Config{Path: n.stateLogPath}) // the daemon holds the lock, so this only reads
+	stateLog, _ := statelog.Open(statelog.Config{Path: n.stateLogPath}) // the daemon holds the file's lock, so the log opens read-only
 	defer func() { _ = stateLog.Close() }()
 	n.dict.revision = stateLog.Revision()
 	pointers, bodySizesByHash := stateLog.PointersAndSizes()
@@ -201,17 +202,18 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	if n.longConnections {
 		n.draining++
 	}
-	size := int64(0)
+	// Read the size of the dict from nginx.conf.
+	newDictCapacity := int64(0)
 	if m := dictSizePattern.FindSubmatch(c.Text); m != nil {
-		size, _ = strconv.ParseInt(string(m[1]), 10, 64)
+		newDictCapacity, _ = strconv.ParseInt(string(m[1]), 10, 64)
 	}
 	n.luaBuild = n.luaBuildOf(c.Text)
 	switch {
 	case !n.running:
-		n.dictCapacity = size
+		n.dictCapacity = newDictCapacity
 		n.boot(c.Generation)
-	case n.dictCapacity != size: // a dict of another size starts afresh
-		n.dictCapacity = size
+	case n.dictCapacity != newDictCapacity: // a dict of another size starts afresh
+		n.dictCapacity = newDictCapacity
 		n.recreateDict()
 	}
 	n.generation = c.Generation
@@ -254,10 +256,12 @@ func (c fakeControlClient) checkReachable() error {
 	return nil
 }
 
-// State reports nginx's state. The master has the PID 1, the current worker 2, and the worker from before the last reload 3.
+// State reports nginx's state. The master has the PID 1, the current worker 2, and the worker from before the last reload 3. Boot
+// identifies the dict, and changes whenever the dict is created anew.
 func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// beforeReload.Generation is empty until nginx has been reloaded. After a reload, an old worker may respond with the old versions.
 	if c.staleResponses > 0 && c.beforeReload.Generation != "" {
 		c.staleResponses--
 		return luapush.State{
@@ -268,6 +272,7 @@ func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	}
 	workers := []luapush.Worker{{PID: 2, Generation: c.generation, Revision: c.dict.revision}}
 	if c.beforeReload.Generation != "" {
+		// The old worker counts as shutting down once oldWorkerReports has been used up.
 		workers = append(workers, luapush.Worker{PID: 3, Generation: c.beforeReload.Generation, ShuttingDown: c.oldWorkerReports == 0})
 		c.oldWorkerReports = max(0, c.oldWorkerReports-1)
 	}
@@ -321,13 +326,13 @@ func (c fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, erro
 	for _, r := range p.Records {
 		switch r.Op {
 		case luastate.OpBody:
-			c.dict.bodies[r.Key] = string(r.Value)
-		case luastate.OpPointer:
+			c.dict.bodies[r.Key] = string(r.Value) // the key is the hash, and the value is the JSON
+		case luastate.OpPointer: // the key is the object's name, and the value is the hash
 			if _, ok := c.dict.bodies[string(r.Value)]; !ok {
 				return 0, fmt.Errorf("pointer %s to no body", r.Key)
 			}
 			c.dict.pointers[r.Key] = string(r.Value)
-		case luastate.OpRevision:
+		case luastate.OpRevision: // commits the push
 			c.dict.revision = p.Revision
 			c.pusher = c.name
 		case luastate.OpDeletePointer:
@@ -368,7 +373,7 @@ type fakeBuilder struct {
 	settings             model.Settings
 	listeners            []model.Listener
 	compileErrorsByRegex map[string]string // regular expression → compile error
-	mu                   *sync.Mutex       // guards the three maps below; shared by copies of the builder
+	mu                   *sync.Mutex       // guards rejectionsByProfile, servicesByHost and profilesByHost; shared by copies of the builder
 	rejectionsByProfile  map[string]string // profile name → why nginx has rejected it
 	builds               int
 	externalNames        []string                 // the DNS names of ExternalName Services
@@ -376,6 +381,8 @@ type fakeBuilder struct {
 	profilesByHost       map[string]model.Profile // host → profile; overrides the name's prefix
 	edit                 func(*model.Host)        // changes each host at the end; may be nil
 }
+
+// The loop calls the next four methods to pass facts about nginx and the host to the next build. This fake ignores facts about ports.
 
 func (b *fakeBuilder) StoreRegexVerdicts(v map[string]string) { maps.Copy(b.compileErrorsByRegex, v) }
 func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string)    {}
@@ -405,7 +412,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames,
 	}
 	for _, ingress := range s.Ingresses {
-		// Tests change a route through the Ingress's metadata.generation, which is unrelated to nginx's generation. 3 gives the path "/xxx".
+		// Tests change a route through the Ingress's metadata.generation, which is unrelated to nginx's generation. For example, the generation 3
+		// gives the path "/xxx".
 		path := "/" + strings.Repeat("x", int(ingress.Generation))
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
@@ -414,6 +422,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		host := &model.Host{Name: model.HostName(ingress.Name), Routes: []*model.Route{route}}
 		switch {
 		case strings.HasPrefix(ingress.Name, "regex"):
+			// An unknown regex is handed to the loop, which asks nginx to compile it and then builds again.
 			if verdict, known := b.compileErrorsByRegex[ingress.Name]; !known {
 				result.UnvalidatedRegexes = append(result.UnvalidatedRegexes, ingress.Name)
 				route.Unavailable = "not validated"
@@ -441,12 +450,12 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 				ID: model.CertificateID("ns/" + name), Chain: [][]byte{[]byte("chain")}, Key: model.Secret("key")})
 		}
 		b.mu.Lock()
-		profiles, upstreams := b.profilesByHost, b.servicesByHost
+		profiles, services := b.profilesByHost, b.servicesByHost
 		b.mu.Unlock()
 		if p, overridden := profiles[ingress.Name]; overridden {
 			route.Profile = p
 		}
-		if service := upstreams[ingress.Name]; service != "" {
+		if service := services[ingress.Name]; service != "" {
 			u := fakeUpstream(service, ingress.Generation)
 			route.Backends = []model.Backend{{Upstream: u.ID, Weight: 1}}
 			result.Model.Upstreams = result.Model.Upstreams.With(u)
@@ -463,11 +472,11 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	return result
 }
 
-// fakeUpstream returns an upstream with the single endpoint 10.0.0.n:80. If service is itself an address, that is the endpoint.
-func fakeUpstream(service string, n int64) *model.Upstream {
+// fakeUpstream returns an upstream with the single endpoint 10.0.0.<lastOctet>:80. If service is itself an address, that is the endpoint.
+func fakeUpstream(service string, lastOctet int64) *model.Upstream {
 	address, err := netip.ParseAddrPort(service)
 	if err != nil {
-		address = netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:80", n))
+		address = netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:80", lastOctet))
 	}
 	return &model.Upstream{
 		ID: model.UpstreamID("ns/" + service + "/80"), Ejection: model.Ejection{Off: true},
@@ -475,8 +484,8 @@ func fakeUpstream(service string, n int64) *model.Upstream {
 	}
 }
 
-// fakeIdentity returns TLS settings for a backend. Names of different lengths get different IDs.
-// The prefix "tls-cipher" gives an invalid cipher list and no certificate.
+// fakeIdentity returns TLS settings for a backend. The ID is one "a" for each byte of the name, so only names of different lengths get
+// different IDs. The prefix "tls-cipher" gives an invalid cipher list and no certificate.
 func fakeIdentity(name string) *model.Identity {
 	if strings.HasPrefix(name, "tls-cipher") {
 		return &model.Identity{ID: model.IdentityID(strings.Repeat("a", len(name))), Ciphers: "NO-SUCH-CIPHER"}
@@ -532,8 +541,8 @@ type loopTestEnv struct {
 	log     *statelog.Log
 	loop    *Loop
 	passes  []Pass // one entry for each successful iteration of the loop
-	cfg     Config
-	stop    func()
+	cfg     Config // tests may change it before they call start
+	stop    func() // stops the loop; set by start
 }
 
 func newLoopTestEnv(t testing.TB) *loopTestEnv {

@@ -22,11 +22,11 @@ func numberedHostTLS(numbers ...int) (settings model.HostTLS) {
 	return settings
 }
 
-// Each change of TLS settings needs a reload. After four reloads with long-lived connections, the fifth must wait for plan.MaxReloadDelay.
-// A new Ingress, "c", needs no reload and is pushed at once.
+// Each change of TLS settings needs a reload. Reloads are throttled, because long-lived connections keep the old workers alive. After four
+// reloads with such connections, the fifth must wait for plan.MaxReloadDelay. A new Ingress, "c", needs no reload and is pushed at once.
 //
 // The test runs the reconcile loop against a fake nginx. updateAndExpect("a b", "reload") sets the Ingresses a and b, and expects that
-// nginx serves them after exactly one reload. Reloads are throttled because long-lived connections keep the old workers alive.
+// nginx serves them after exactly one reload.
 func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
@@ -37,6 +37,7 @@ func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 		}
 		env.builder.hostTLS = numberedHostTLS(9)
 		env.updateAndExpect("a b c", "push")
+		// The warning must say that the affected hosts may return 503 until the reload.
 		if got := fmt.Sprint(env.loop.Status().Problems); !strings.Contains(got, "SettingsWait") || !strings.Contains(got, "503") {
 			t.Errorf("got the problems %s, want SettingsWait with a mention of 503", got)
 		}
@@ -45,9 +46,11 @@ func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 	})
 }
 
-// While the loop searches for the cause of a failed `nginx -t`, only validated TLS servers may be loaded. Here, that is server 3.
-// validatedProfiles holds the IDs that have passed that test. ChangedHandshakes lists the hosts whose TLS settings differ, so an empty
-// result means that both are equal.
+// While the loop searches for the cause of a failed `nginx -t`, it may load only TLS servers that have passed that test. Their IDs are in
+// validatedProfiles. Here nginx has loaded the servers 1 and 2 for the hosts a and b. The servers 3, 4 and 5 are desired for a, b and c,
+// but only server 3 is validated.
+//
+// ChangedHandshakes lists the hosts whose TLS settings differ between its two arguments, so an empty result means that both are equal.
 func TestHostTLSDuringASearch(t *testing.T) {
 	desired := numberedHostTLS(3, 4, 5)
 	l := &Loop{validatedProfiles: map[string]bool{desired.Servers[0].ID: true}}

@@ -63,7 +63,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		info, err := os.Stat(env.cfg.AppliedFile)
 		const accessForOthers = 0o007
 		if err != nil || info.Mode().Perm()&accessForOthers != 0 {
-			t.Errorf("everybody may read the keys: %v %v", info.Mode(), err)
+			t.Errorf("AppliedFile holds private keys, but everybody may read it: %v %v", info.Mode(), err)
 		}
 		env.changeNginx(func(n *fakeNginx) { // simulate the reboot
 			n.running = false
@@ -78,7 +78,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 			t.Errorf("files: %s", d)
 		}
 		env.updateAndExpect("tls-1") // the cluster matches the restored state, so there is no reload and no push
-		// The loop's state snapshot must not expose the files and keys in Applied.
+		// CurrentState shows the loop's state to other parts of the daemon. It must leave out the files and the identities, which hold keys.
 		state, err := env.loop.CurrentState(t.Context())
 		if err != nil || state.Applied.Config.Files != nil || state.Applied.Config.Identities != nil {
 			t.Errorf("got the files %v and the identities %v (%v), want none", state.Applied.Config.Files, state.Applied.Config.Identities, err)

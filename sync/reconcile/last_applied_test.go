@@ -13,6 +13,7 @@ import (
 // The result must be identical, so it must have the same generation, which is a hash of the file.
 func TestLastApplied(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		// Before the first start, LastApplied finds nothing, and returns an initial nginx.conf that only lets the daemon connect.
 		initial, found, err := LastApplied(env.cfg)
 		if err != nil || found {
 			t.Errorf("before anything was applied: %v, %v", found, err)
@@ -23,7 +24,7 @@ func TestLastApplied(t *testing.T) {
 		env.start()
 		// "tls-1" needs certificate files for its backend, and "big-16m" needs its own body size limit in nginx.conf.
 		env.source.setIngresses("a", "tls-1", "big-16m")
-		env.settle()
+		env.settle() // lets the loop apply the Ingresses
 		last, found, err := LastApplied(env.cfg)
 		if err != nil || !found {
 			t.Fatalf("%v, %v", found, err)

@@ -26,17 +26,24 @@ import (
 
 // runScenario runs a test of the control loop with a fake nginx and simulated time.
 //
-// The tests list Ingresses by name, and then the expected events. "reload" is a reload of nginx. "push" is an update of the routes in
-// nginx's shared memory (the dict), which the daemon also writes to the state log on disk. Some names have a special meaning:
+// A test names the Ingresses of the cluster, and the events that the fake nginx must see. "reload" is a reload of nginx. "push" is an
+// update of the routes in nginx's shared memory (the dict). The daemon also writes each push to the state log on disk.
+//
+// These are the main methods of the environment:
+//   - updateAndExpect("a b", "push") replaces all Ingresses with a and b, and expects nginx to serve both after exactly one push.
+//   - expectHostsAndEvents makes the same checks without changing the Ingresses.
+//   - startAndServe("a b") starts the loop with these Ingresses, and expects a reload and a push.
+//   - settle advances the clock until the loop has reacted.
+//   - newDaemon(name) prepares a restart of the daemon with the same nginx and files.
+//
+// Some names of Ingresses have a special meaning:
 //   - "a*9" is the Ingress "a", made 9 bytes larger.
 //   - "big-16m", "big-256m", "buffered" and "tls-…" each need a profile: a set of settings in nginx.conf.
 //   - "cert-1" has a valid certificate, and "keep-1" has the same certificate with an invalid Secret.
 //   - "regex…" uses its name as a regular expression.
 //
-// For example, env.updateAndExpect("a b", "push") replaces the Ingresses with a and b, and expects nginx to serve both after one push.
-// expectHostsAndEvents makes the same checks without a change. startAndServe starts the loop, and expects a reload and a push.
-// settle advances the clock until the loop has reacted. newDaemon prepares a restart of the daemon with the same nginx and files.
-// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failed pass after at most 10 seconds.
+// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failed pass after at most 10 seconds. That is why
+// tests wait 1.1 s for a poll, and 11 s for a retry.
 func runScenario(t *testing.T, f func(*testing.T, *loopTestEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -69,6 +76,7 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 		env.start()
 		env.settle()
 		env.expectHostsAndEvents("") // nginx must not start before all objects have been read
+		// Synced means that all objects have been read.
 		if status := env.loop.Status(); status.Synced || status.Ready {
 			t.Errorf("want neither synced nor ready, got %+v", status)
 		}
@@ -150,6 +158,7 @@ func TestDaemonRestarts(t *testing.T) {
 		env.start()
 		env.settle()
 		env.expectHostsAndEvents("a big-16m")
+		// The new daemon has not read the objects yet. LastKnownGood means that nginx serves the stored state meanwhile.
 		if status := env.loop.Status(); status.Synced || status.Ready || !status.LastKnownGood {
 			t.Errorf("want the last known state served while the loop is not synced, got %+v", status)
 		}
@@ -164,9 +173,12 @@ func TestDaemonRestarts(t *testing.T) {
 	})
 }
 
+// A new daemon must find out which objects nginx has. It can take them from the state log, and asks nginx to list the dict's keys only if
+// the dict differs from the state log.
 func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		// restart lets tamper change the dict, and restarts the daemon. It returns how often the new daemon has listed the dict's keys.
+		// restart stops the daemon, lets tamper change the dict, and starts a new daemon, which must cause the given events. It returns how often
+		// the new daemon has listed the dict's keys.
 		restart := func(name string, tamper func(dict), events ...string) (listings int) {
 			env.stop()
 			env.changeNginx(func(n *fakeNginx) {
@@ -230,7 +242,8 @@ func TestProxyDies(t *testing.T) {
 	})
 }
 
-func TestStateLogLost(t *testing.T) {
+// If the state log is deleted, the next daemon must write it again, so that a killed nginx can load the routes from it without a push.
+func TestLostStateLogIsRewritten(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
 		env.source.setIngresses("a", "cert-1")
@@ -257,8 +270,9 @@ func TestLastGoodCertificateIsKept(t *testing.T) {
 		env.startAndServe("cert-1")
 		before := env.nginx.dict.pointers["cert/ns/keep-1"] // the hash of the certificate that "cert-1" and "keep-1" share
 		if before == "" {
-			t.Fatal("no certificate")
+			t.Fatal("nginx has no certificate")
 		}
+		// "keep-1" makes the Secret of "cert-1" invalid. "keep-2" has a Secret that was never valid.
 		env.source.setIngresses("keep-1", "keep-2")
 		env.settle()
 		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
@@ -318,12 +332,14 @@ func TestRejectedProfiles(t *testing.T) {
 	})
 }
 
-// nginx accepts no configuration at all: the last good one stays, and pushes that need no reload go on.
-func TestNothingAccepted(t *testing.T) {
+// If nginx -t rejects every configuration, the last good one stays in use, and pushes that need no reload go on.
+func TestPushesGoOnWhileEveryConfigurationIsRejected(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
+		// Every nginx.conf contains "http {".
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{"http {": "bind() failed"} })
-		env.updateAndExpect("b big-16m", "push", "push") // the second push follows when the search finds no faulty profile
+		// The loop pushes "b" at once, and searches for a faulty profile. It finds none, and then pushes "big-16m" too.
+		env.updateAndExpect("b big-16m", "push", "push")
 		if len(env.builder.rejectedProfiles()) != 0 {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
@@ -344,6 +360,7 @@ func TestReloadDoesNotComeUp(t *testing.T) {
 		env.startAndServe("a")
 		env.changeNginx(func(n *fakeNginx) { n.failsToLoad = "@" + nginxconf.ProfileName(newProfile(model.Body16M, false)) })
 		env.updateAndExpect("a big-16m", "failed reload", "push")
+		// Make 20 changes within 0.6 s.
 		for i := range 20 {
 			env.source.setIngresses("a", "big-16m", fmt.Sprint("n", i))
 			env.wait(30 * time.Millisecond)
@@ -385,7 +402,8 @@ func TestDictGrowsWhenNeeded(t *testing.T) {
 		if status := env.loop.Status(); env.nginx.dictCapacity != 4<<20 || status.Err != nil || status.Applied != 3 {
 			t.Errorf("want 4 MiB and revision 3 without an error, got %d bytes, status %+v", env.nginx.dictCapacity, status)
 		}
-		// If pushes keep failing, the dict must stop growing once its size clearly is not the cause.
+		// Now nginx cannot load the state log either, so the pushes keep failing. The dict must stop growing once its size clearly is not the
+		// cause.
 		env.changeNginx(func(n *fakeNginx) { n.stateLogPath = "/nowhere" })
 		env.source.setIngresses("a*2", "b*900000")
 		env.wait(10 * time.Minute)
@@ -437,7 +455,7 @@ func TestStaleResponsesAfterReload(t *testing.T) {
 		env.start()
 		env.changeNginx(func(n *fakeNginx) {
 			n.beforeReload = luapush.State{} // the stale responses begin only with the next reload
-			n.staleResponses = 10
+			n.staleResponses = 10            // this many responses come from an old worker
 		})
 		env.source.setIngresses("a", "b", "regex-a")
 		env.wait(time.Second)
@@ -461,6 +479,7 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 		oldWorkerPolls int           // number of polls that still show an active old worker
 		wait           time.Duration // expected delay of the push
 	}{
+		// The loop polls the workers every 10 ms (workerPollPeriod), so 20 polls take 200 ms.
 		{"a big-16m", 20, 200 * time.Millisecond},
 		{"a tls-1", 20, 200 * time.Millisecond},
 		{"a big-16m", 1000000, oldWorkersTimeout}, // the old worker never stops
@@ -472,6 +491,7 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 			changed := time.Now()
 			env.source.setIngresses(strings.Fields(c.hosts)...)
 			env.wait(3 * time.Second)
+			// The first push was that of startAndServe.
 			if n := len(env.nginx.pushTimes); n != 2 {
 				t.Fatalf("%s: %d pushes", c.hosts, n)
 			}
@@ -487,11 +507,12 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 // nginx is restarted.
 func TestSocketGone(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		// An "external" nginx is started by systemd instead of the daemon.
 		env.changeNginx(func(n *fakeNginx) { n.external = true })
 		env.start()
 		env.source.setIngresses("a")
 		env.settle()
-		// systemd starts nginx.
+		// systemd starts nginx, with the nginx.conf that the loop has written.
 		env.changeNginx(func(n *fakeNginx) {
 			n.dictCapacity = 1 << 20
 			n.boot(n.generationOnDisk)
@@ -502,7 +523,7 @@ func TestSocketGone(t *testing.T) {
 		env.wait(1100 * time.Millisecond)
 		status := env.loop.Status()
 		if !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) {
-			t.Fatalf("want ErrSocketGone twice, got %v and %v", status.Err, status.ProxyErr)
+			t.Fatalf("want ErrSocketGone in both Err and ProxyErr, got %v and %v", status.Err, status.ProxyErr)
 		}
 		if strings.Contains(status.Err.Error(), "does not answer") {
 			t.Errorf("the error must name only the deleted socket: %v", status.Err)
@@ -513,6 +534,7 @@ func TestSocketGone(t *testing.T) {
 		env.source.setIngresses("a", "b")
 		env.wait(time.Minute)
 		env.expectHostsAndEvents("a")
+		// systemd restarts nginx, which creates the socket again.
 		env.changeNginx(func(n *fakeNginx) {
 			n.unreachable, n.socketDeleted = false, false
 			n.boot(n.generationOnDisk)
@@ -547,7 +569,7 @@ func TestNotReadyWhileUnreachable(t *testing.T) {
 // An enlarged dict keeps its size while nginx runs. A new nginx gets the configured size again, unless the stored state needs more.
 func TestMemoryAtColdStart(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		env.startAndServe("a b*900000")
+		env.startAndServe("a b*900000") // b is so large that the dict grows from the configured 1 MiB to 2 MiB
 		env.updateAndExpect("a", "push")
 		restart := func(wantDictBytes int64) {
 			t.Helper()
@@ -564,7 +586,7 @@ func TestMemoryAtColdStart(t *testing.T) {
 		env.updateAndExpect("a")
 		env.stop()
 		env.changeNginx(func(n *fakeNginx) { n.running = false })
-		restart(1 << 20)
+		restart(1 << 20) // nginx starts anew, and the state log has only the small Ingress a
 		env.updateAndExpect("a")
 		env.updateAndExpect("a b*900000", "reload", "push")
 		env.stop()
@@ -573,6 +595,7 @@ func TestMemoryAtColdStart(t *testing.T) {
 	})
 }
 
+// nginx applies a push, but its response does not reach the daemon.
 func TestLostAcknowledgement(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
@@ -616,6 +639,7 @@ func TestTwoDaemons(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
 		other := fakeControlClient{env.nginx, "other"}
+		// The other daemon's push deletes the host "a".
 		pushAsOtherDaemon := func() {
 			s, err := other.State(t.Context())
 			if err != nil {
@@ -633,7 +657,7 @@ func TestTwoDaemons(t *testing.T) {
 		if got := env.loop.Status().OtherDaemon; got != "other" {
 			t.Errorf("other daemon %q", got)
 		}
-		env.expectHostsAndEvents("")
+		env.expectHostsAndEvents("") // the loop is backing off, so it does not restore "a" yet
 		env.source.setIngresses("a", "b")
 		env.settle()
 		env.expectHostsAndEvents("") // even a change is not pushed during the backoff
@@ -643,15 +667,15 @@ func TestTwoDaemons(t *testing.T) {
 			t.Errorf("other daemon %q, %v", got.OtherDaemon, got.Err)
 		}
 		// If the other daemon keeps pushing, the backoff grows.
-		count := 0
+		ownPushes := 0
 		for range 600 {
 			pushAsOtherDaemon()
 			env.changeNginx(func(n *fakeNginx) { n.events = nil })
 			env.wait(3 * time.Second)
-			count += len(env.nginx.events)
+			ownPushes += len(env.nginx.events)
 		}
-		if count > 8 {
-			t.Errorf("%d pushes in half an hour while the other daemon is active", count)
+		if ownPushes > 8 {
+			t.Errorf("%d pushes in half an hour while the other daemon is active", ownPushes)
 		}
 	})
 }
@@ -688,11 +712,12 @@ func TestDebounce(t *testing.T) {
 		for _, p := range env.nginx.pushTimes {
 			pushTimes = append(pushTimes, p.Sub(start).String())
 		}
-		// The first change is pushed at once. Each later batch begins with the next change (at 7 ms, 112 ms, …), and is pushed 100 ms later.
+		// Each batch after the first push begins with the next change (at 7 ms, 112 ms, …), and is pushed 100 ms later.
 		want := []string{"0s", "107ms", "212ms", "317ms", "422ms"}
 		if d := cmp.Diff(want, pushTimes); d != "" {
 			t.Error(d)
 		}
+		// Two changes 1 ms apart are followed by a pause. The second change is pushed after 20 ms of that pause, at 21 ms.
 		env.changeNginx(func(n *fakeNginx) { n.pushTimes = nil })
 		start = time.Now()
 		env.source.setIngresses("a", "x")
@@ -705,7 +730,8 @@ func TestDebounce(t *testing.T) {
 	})
 }
 
-func TestBackOff(t *testing.T) {
+// While nginx is unreachable, the loop keeps retrying, with growing delays.
+func TestRetriesBackOffWhileNginxIsUnreachable(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
 		env.changeNginx(func(n *fakeNginx) { n.unreachable = true })
@@ -720,6 +746,7 @@ func TestBackOff(t *testing.T) {
 	})
 }
 
+// fakeResolver replaces the DNS resolver. The loop tells it the wanted names, and reads the known results.
 type fakeResolver struct {
 	changed chan struct{}
 	mu      sync.Mutex
@@ -759,6 +786,7 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 					t.Errorf("wanted %v", r.wanted)
 				}
 				if dnsResponds {
+					// Even a negative answer ends the wait.
 					r.known = []*snapshot.Resolution{{Name: "db.example", Err: "no such name"}}
 				}
 				r.mu.Unlock()
@@ -784,7 +812,7 @@ func TestAppliedFileHoldsNoSecret(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(b), "chain") || strings.Contains(string(b), "cert-1") {
+		if strings.Contains(string(b), "chain") || strings.Contains(string(b), "cert-1") { // "chain" is the fake certificate's content
 			t.Errorf("the file reveals the certificate: %s", b)
 		}
 		if m, err := readStoredConfig(env.cfg.AppliedFile); err != nil || m.Generation != env.nginx.generation || len(m.ProfileList) != 1 {
@@ -799,8 +827,10 @@ func TestAppliedFileHoldsNoSecret(t *testing.T) {
 	})
 }
 
-// due returns the time of the next pass. A change that comes within 20 ms of a pass waits for a pause of 20 ms, so the change at 5 ms is
-// due at 25 ms. Further changes postpone it by at most 100 ms, to 105 ms.
+// The debouncer decides when the next pass is due:
+//   - A change is due at once, unless it comes within 20 ms after a pass.
+//   - Otherwise it waits for a pause of 20 ms. So the change at 5 ms is due at 25 ms.
+//   - Further changes postpone the pass by at most 100 ms from the first waiting change, here to 105 ms.
 func TestDebouncer(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return t0.Add(time.Duration(ms) * time.Millisecond) }

@@ -194,7 +194,8 @@ func (e *realProxyEnv) applyIngresses(names ...string) {
 	})
 }
 
-// expectStatusCodes checks each hostname four times, because an acknowledged push must be in effect in both workers.
+// expectStatusCodes checks the status code of each hostname. An acknowledged push must be in effect in both of nginx's workers, so it
+// repeats the requests four times, to give both a chance to respond.
 func (e *realProxyEnv) expectStatusCodes(want map[string]int) {
 	e.t.Helper()
 	for range 4 {
@@ -220,6 +221,7 @@ func (e *realProxyEnv) expectReloads(want ...plan.Reason) {
 	}
 }
 
+// TestRealProxy takes one nginx through pushes, reloads, a crash of its master, and a restart of the daemon.
 func TestRealProxy(t *testing.T) {
 	env := newRealProxyEnv(t)
 	env.startDaemon(nginxproc.KeepRunning)
@@ -246,7 +248,7 @@ func TestRealProxy(t *testing.T) {
 		names = append(names, fmt.Sprintf("h%d.test*60000", i))
 	}
 	env.applyIngresses(names...)
-	env.expectStatusCodes(map[string]int{"b.test": 503, "h39.test": 404}) // its path is longer than "/"
+	env.expectStatusCodes(map[string]int{"b.test": 503, "h39.test": 404}) // the route of h39.test has a long path, so "/" does not match
 	env.expectReloads(plan.FirstStart, plan.NewProfile, plan.Resize)
 	keys, err := env.control.Keys(t.Context())
 	if err != nil {
@@ -280,6 +282,7 @@ func TestRealProxy(t *testing.T) {
 	boot := env.loop.Status().Proxy.Boot // an ID that changes with each start of nginx
 	env.eventually("the loop to see it", func() bool {
 		status := env.loop.Status()
+		// The loop may have seen the new master before boot was read. In that case, nginx's report that it has loaded the log is the proof.
 		seesNewMaster := status.Proxy.Boot != boot || status.Proxy.Loaded.From == "log"
 		return seesNewMaster && status.ProxyErr == nil && status.Ready
 	})
@@ -300,7 +303,7 @@ func TestRealProxy(t *testing.T) {
 	env.expectStatusCodes(map[string]int{"z.test": 503, "b.test": 404})
 	env.expectReloads()
 
-	env.stop()
+	env.stop() // the second daemon was started with StopWithDaemon, so nginx stops too
 	for _, f := range append(env.layout.Sockets(), env.layout.PIDFile) {
 		if _, err := os.Stat(f); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is left: %v", f, err)
@@ -374,6 +377,7 @@ func TestRealProxyLuaUpgrade(t *testing.T) {
 	env.applyIngresses("a.test")
 	originalLuaDir := env.layout.LuaDir
 	for i := range 4 {
+		// Simulate an upgrade: give the next daemon a copy of the Lua code under a new version.
 		env.stop()
 		env.layout.LuaBuild = fmt.Sprint("build", i)
 		env.layout.LuaDir = filepath.Join(env.dir, "lua", env.layout.LuaBuild)
@@ -402,7 +406,7 @@ func TestRealProxySocketsRemoved(t *testing.T) {
 	env := newRealProxyEnv(t)
 	env.startDaemon(nginxproc.StopWithDaemon)
 	env.applyIngresses("a.test")
-	before := env.loop.Status()
+	statusBefore := env.loop.Status()
 	var sockets []string // the sockets that existed; some exist only with HTTPS
 	for _, socket := range env.layout.Sockets() {
 		err := os.Remove(socket)
@@ -414,16 +418,17 @@ func TestRealProxySocketsRemoved(t *testing.T) {
 		}
 		sockets = append(sockets, socket)
 	}
+	// Keep sending requests until the loop sees a new Boot, an ID that changes with each start of nginx.
 	env.eventually("another proxy", func() bool {
 		if got := env.statusCode("a.test"); got != 503 {
 			t.Fatalf("answered %d", got)
 		}
 		status := env.loop.Status()
-		return status.Ready && status.ProxyErr == nil && status.Proxy.Boot != before.Proxy.Boot
+		return status.Ready && status.ProxyErr == nil && status.Proxy.Boot != statusBefore.Proxy.Boot
 	})
 	env.expectStatusCodes(map[string]int{"a.test": 503, "b.test": 404})
 	env.expectReloads(plan.FirstStart)
-	if status := env.loop.Status(); status.Pushes != before.Pushes || status.Proxy.MasterPID == before.Proxy.MasterPID {
+	if status := env.loop.Status(); status.Pushes != statusBefore.Pushes || status.Proxy.MasterPID == statusBefore.Proxy.MasterPID {
 		t.Errorf("want a new master and no new push, got %+v", status)
 	}
 	for _, socket := range sockets {
@@ -444,6 +449,7 @@ func TestRealProxyAddressTaken(t *testing.T) {
 	}
 	env.startDaemon(nginxproc.StopWithDaemon)
 	env.source.setIngresses("a.test")
+	// The process that occupies the port is this test.
 	program, err := os.ReadFile("/proc/self/comm")
 	if err != nil {
 		t.Fatal(err)
@@ -545,10 +551,11 @@ func TestRealProxyNewProfile(t *testing.T) {
 	setBufferSizeKiB(0) // the default size
 	env.applyIngresses("a.test")
 	env.expectStatusCodes(map[string]int{"a.test": http.StatusNoContent})
+	// Change the size four times. Send requests while the loop reloads nginx, and for 300 ms afterwards.
 	for i := range 4 {
 		reloads := env.loop.Status().ReloadCount
 		setBufferSizeKiB(8 + i)
-		env.source.setIngresses("a.test")
+		env.source.setIngresses("a.test") // triggers a build
 		env.eventually("the reload", func() bool {
 			if got := env.statusCode("a.test"); got != http.StatusNoContent {
 				t.Errorf("change %d: answered %d", i, got)

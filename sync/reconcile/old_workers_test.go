@@ -16,7 +16,7 @@ import (
 // hostWithLargeCheck returns a virtual host with an access check (an allow rule) whose JSON has about size bytes.
 func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 	check := allow.Filter{List: []allow.Entry{{
-		Origin: filter.Origin{Policy: "shop/large", Stored: "check-allow-1"},
+		Origin: filter.Origin{Policy: "shop/large", Stored: "check-allow-1"}, // Stored is the name under which routes refer to the check
 		Rules:  []allow.Rule{{Methods: slices.Repeat([]string{"GET"}, size/len(`"GET",`))}},
 	}}}
 	route := &model.Route{Filters: []model.Filter{check}, Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}}}
@@ -24,9 +24,11 @@ func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 	return &model.Host{Name: name, Routes: []*model.Route{route}}
 }
 
-// Routes normally refer to a large check by name ("stored"). nginx workers of release 0.3 cannot resolve that, so during an upgrade
-// the checks are copied into the routes. A host gets no copy if it would exceed 1 MiB, or if nginx's shared memory (the dict) has no
-// room. The copying ends when the old workers can no longer receive requests, shortly after HeaderTimeout.
+// A large check is normally stored once, and the JSON of a route only refers to it by name, in the field "stored". nginx workers of release
+// 0.3 cannot resolve such a reference. So during an upgrade from that release, the checks are copied into the routes.
+//
+// A host gets no copy if its JSON would exceed 1 MiB, or if nginx's shared memory (the dict) has no room. The copying ends when the old
+// workers can no longer receive requests, shortly after HeaderTimeout.
 func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 	m := &model.Model{Hosts: []*model.Host{
 		hostWithLargeCheck("a.too-large-for-one-host", 1_100_000),
@@ -34,7 +36,7 @@ func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 		hostWithLargeCheck("c.too-large-for-the-dict", 700_000),
 	}}
 	l := &Loop{encoder: luastate.NewEncoder()}
-	l.cfg.Layout.LuaBuild = "new"
+	l.cfg.Layout.LuaBuild = "new" // the version of this daemon's Lua code
 	l.cfg.Settings.HTTP = &model.HTTPSettings{HeaderTimeout: time.Hour}
 	start := time.Now()
 	// expectCopies passes a status report of nginx to the loop at the given time, and checks which hosts then have copies.
@@ -44,6 +46,7 @@ func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 		state := l.encoder.Encode(m)
 		var got []model.HostName
 		for _, h := range m.Hosts {
+			// Find the host's JSON. If it has no reference, it has a copy.
 			if !bytes.Contains(state.Find(luastate.HostPointer(h)).Body, []byte(`"stored"`)) {
 				got = append(got, h.Name)
 			}

@@ -14,10 +14,10 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
+// The reconcile loop asks its Ports whether a port is free. It then tells its Builder, with RefusePorts, which ports to leave out.
+
 // fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for the port `wanted`, on a host where a
 // systemd service occupies the port `taken` (0 for none).
-//
-// The reconcile loop asks Ports whether a port is free, and tells the Builder with RefusePorts which ports it must leave out.
 type fakeGatewayPort struct {
 	*fakeBuilder
 	wanted, taken atomic.Uint32
@@ -47,7 +47,7 @@ func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 		result.RefusedPorts = map[netip.AddrPort]string{address: why}
 	} else {
 		result.Model.Listeners = append(slices.Clone(result.Model.Listeners),
-			model.Listener{Address: address, Scheme: model.HTTP, OpenedBy: "shop"})
+			model.Listener{Address: address, Scheme: model.HTTP, OpenedBy: "shop"}) // "shop" is the Gateway's namespace
 	}
 	return result
 }
@@ -59,8 +59,8 @@ func (e *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
 	return p
 }
 
-// A Gateway must not take the port of a systemd service that may only be restarting. The reload that opens the port comes only after
-// the port has been free for the whole grace period. Until then, Ingresses are still pushed into nginx without a reload.
+// A Gateway must not take the port of a systemd service that may only be restarting. The reload that opens the port comes only after the
+// port has been free for the whole serviceRestartGrace of ten minutes. Until then, Ingresses are still pushed into nginx without a reload.
 //
 // runScenario runs the loop against a fake nginx. updateAndExpect("a b", "push") replaces the Ingresses with a and b, and expects that
 // nginx serves both after exactly one push. expectHostsAndEvents makes the same checks without changing anything.
@@ -70,7 +70,7 @@ func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 		port.taken.Store(6443)
 		env.startAndServe("a")
 		env.wait(serviceRestartGrace)
-		port.taken.Store(0)
+		port.taken.Store(0) // the service stops, and the grace period begins
 		env.wait(time.Minute)
 		env.updateAndExpect("a b", "push")
 		env.wait(serviceRestartGrace)
@@ -78,9 +78,9 @@ func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	})
 }
 
-// Each new port needs a reload. While old workers have long-lived connections, the fifth reload must be postponed,
-// because one namespace may cause only half of the allowed generations of draining workers.
-// Once those connections have closed, reloads are unlimited.
+// Each new port needs a reload, and each reload leaves a generation of old workers with long-lived connections. The fake nginx allows eight
+// such generations, and one namespace may cause only half of them. So the fifth reload must be postponed. Once those connections have
+// closed, reloads are unlimited.
 func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		port := env.addGatewayWithPort(8000)
@@ -91,7 +91,7 @@ func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
 			env.updateAndExpect("a", "reload")
 		}
 		port.wanted.Add(1)
-		env.updateAndExpect("a b", "push")
+		env.updateAndExpect("a b", "push") // no reload for the fifth port, but the new Ingress is pushed
 		if refused := env.loop.Status().Result.RefusedPorts; len(refused) != 1 {
 			t.Errorf("refused: %v", refused)
 		}

@@ -21,7 +21,8 @@ func (e *loopTestEnv) withWorkerConnections(connections int) func(*Config) {
 	}
 }
 
-// TestReconfigure checks that a change is in effect when Reconfigure returns. Only a change of nginx.conf may cause a reload.
+// Reconfigure takes a function that changes the loop's Config. TestReconfigure checks that the change is in effect when Reconfigure
+// returns. Only a change of nginx.conf may cause a reload.
 //
 // runScenario runs the reconcile loop against a fake nginx. expectHostsAndEvents("a", "reload") expects that nginx serves the Ingress a,
 // and was reloaded once since the last check. updateAndExpect first replaces the Ingresses. A "push" updates routes without a reload.
@@ -70,6 +71,7 @@ func TestReconfigureRefused(t *testing.T) {
 			t.Errorf("got %v, want a ConfError with the message of nginx -t", err)
 		}
 
+		// This nginx.conf passes nginx -t, but fails to load.
 		env.changeNginx(func(n *fakeNginx) {
 			n.invalidTexts = nil
 			n.failsToLoad = "worker_connections 2048"
@@ -80,6 +82,7 @@ func TestReconfigureRefused(t *testing.T) {
 			t.Errorf("got %v, want a ReloadError", err)
 		}
 
+		// nginx.conf cannot be rendered with a ";" in a path. The error must be final, whereas ErrPending would mean "applied later".
 		err = env.loop.Reconfigure(t.Context(), func(c *Config) { c.Layout.PIDFile = "no;where" })
 		if err == nil || errors.Is(err, ErrPending) {
 			t.Errorf("got %v, want the invalid path to be rejected", err)
@@ -110,7 +113,7 @@ func TestReconfigurePending(t *testing.T) {
 			t.Fatalf("got %v, want ErrPending", err)
 		}
 		if c := env.loop.cfg.Settings.WorkerConnections; c != 1024 {
-			t.Errorf("%d connections in force", c)
+			t.Errorf("the loop has kept %d worker connections, want 1024", c)
 		}
 	})
 }
@@ -131,6 +134,7 @@ func TestReconfigureBeforeTheSource(t *testing.T) {
 	})
 }
 
+// withStoppedLoop provides a stopped loop, and a context that expires after one second. Reconfigure must give up then.
 func TestReconfigureOfALoopThatDoesNotRun(t *testing.T) {
 	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
 		called := false

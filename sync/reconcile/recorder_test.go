@@ -28,15 +28,15 @@ func (f *fakeRecorder) Pushed(_ uint64, p Push) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range p.Edits {
-		// Pointer is the name of the changed object, such as "host/a". Only the first letter of the hostname is recorded.
+		// Pointer is the name of the changed object, such as "host/a". "%.1s" records only the first letter of the hostname.
 		if name, isHost := strings.CutPrefix(e.Pointer, "host/"); isHost {
 			f.lines = append(f.lines, fmt.Sprintf("%d %.1s before %t after %t", p.Revision, name, e.Before != nil, e.After != nil))
 		}
 	}
 }
 
-// The test replaces Ingress "a" with "b", restarts the daemon, and replaces "b" with "c".
-// The recorder must get the old version of "b", although the new daemon never built it.
+// The test replaces Ingress "a" with "b", restarts the daemon, and replaces "b" with "c". The recorder must get the old version of "b",
+// although the new daemon never built it. runScenario runs the control loop with a fake nginx.
 func TestRecorderGetsOldVersionsAfterARestart(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		var recorder fakeRecorder

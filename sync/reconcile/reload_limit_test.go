@@ -11,12 +11,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// TestReloadsForNewSettingsAreThrottled repeatedly changes a setting of Ingress "a" that needs a reload of nginx.
-// Each reload leaves old workers with long-lived connections, and only a few sets of old workers are allowed. So the fifth reload must
-// wait for plan.MaxReloadDelay. Meanwhile "a" keeps its old settings, and other Ingresses still get updates.
-// Then the newest settings apply.
+// TestReloadsForNewSettingsAreThrottled repeatedly changes a setting of Ingress "a" that needs a reload of nginx. Each reload leaves old
+// workers with long-lived connections, and only a few sets of old workers are allowed. So the reload for the fifth change must wait for
+// plan.MaxReloadDelay. Meanwhile "a" keeps its old settings, and other Ingresses still get updates. After the delay, the newest settings of
+// "a" apply.
 //
-// updateAndExpect takes all Ingress names ("b*3" is a modified "b") and the expected events. A "push" is an update without a reload.
+// updateAndExpect replaces all Ingresses with the ones named in its first argument, where "b*3" is a modified "b". Its other arguments are
+// the events that the fake nginx must then see: "reload", or "push" for an update without a reload.
 func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
@@ -47,7 +48,7 @@ func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 			t.Errorf("pending: %q, %v", pending, err)
 		}
 		setBuffersOfA(21)
-		env.updateAndExpect("a b*3 c")
+		env.updateAndExpect("a b*3 c") // no event: this change joins the postponed reload
 		env.wait(plan.MaxReloadDelay + time.Second)
 		env.expectHostsAndEvents("a b c", "reload", "push")
 		if countWaitWarnings() != 0 {

@@ -35,7 +35,7 @@ import (
 // These constants describe the cluster size to which the performance budgets in docs/performance.md apply.
 const (
 	scaleIngresses           = 10_000
-	scalePaths               = 5
+	scalePaths               = 5 // per Ingress
 	scaleIngressesPerService = 2
 	scaleEndpointsPerService = 10
 )
@@ -56,27 +56,27 @@ func (c discardingControl) Push(_ context.Context, p luapush.Push) (uint64, erro
 func BenchmarkOneIngress(b *testing.B) {
 	ctx := b.Context()
 	env, loop := serveSite(b, bigSite(b, scaleIngresses))
-	pushes := loop.nextStatus.Pushes
+	pushesBefore := loop.nextStatus.Pushes // nextStatus is the loop's working copy of its status
 	runtime.GC()
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
 	b.ReportAllocs()
-	before := processCPU(b)
-	n := 0
-	for ; b.Loop(); n++ {
+	cpuBefore := processCPU(b)
+	changes := 0
+	for ; b.Loop(); changes++ {
 		next := *env.source.snap
 		next.Ingresses = slices.Clone(next.Ingresses)
-		i := n * 7919 % scaleIngresses // a prime stride spreads the changes over the list
-		next.Ingresses[i] = numberedIngress(i, fmt.Sprintf("/turn-%d", n))
+		i := changes * 7919 % scaleIngresses // a prime stride spreads the changes over the list
+		next.Ingresses[i] = numberedIngress(i, fmt.Sprintf("/turn-%d", changes))
 		env.source.snap = &next
 		if err := loop.runPass(ctx, time.Now()); err != nil {
 			b.Fatal(err)
 		}
 	}
-	b.ReportMetric(float64((processCPU(b)-before).Microseconds())/1000/float64(n), "cpu-ms/op")
+	b.ReportMetric(float64((processCPU(b)-cpuBefore).Microseconds())/1000/float64(changes), "cpu-ms/op")
 	b.ReportMetric(float64(memory.HeapAlloc)/(1<<20), "live-MiB")
-	if got := loop.nextStatus.Pushes - pushes; got != uint64(n) {
-		b.Fatalf("%d pushes for %d changes", got, n)
+	if got := loop.nextStatus.Pushes - pushesBefore; got != uint64(changes) {
+		b.Fatalf("%d pushes for %d changes", got, changes)
 	}
 }
 
@@ -91,13 +91,14 @@ func BenchmarkFullBuild(b *testing.B) {
 	b.ReportMetric(float64((processCPU(b)-before).Milliseconds())/float64(b.N), "cpu-ms/op")
 }
 
-// Pods change all day, and every host pays for each change. Most of that cost is garbage collection, so the test counts allocations.
+// Pods change all day, and every edge host processes each change. Most of that cost is garbage collection, so the test counts allocations.
 func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 	const (
 		smallSite = 400 // Ingresses
 		largeSite = 2400
-		// These tolerances cover the deeper trees of internal/sorted, and pooled objects that the race detector drops at random.
-		// They still catch copying a list with one pointer per Service, which would add 8,000 bytes.
+		// A larger site allocates slightly more, because its sorted collections (internal/sorted) are deeper trees. Also, the race detector drops
+		// objects from sync.Pool at random. The tolerances cover both, but still catch a copy of a list with one pointer per Service: the large
+		// site has 1,000 more Services, so that copy would add 8,000 bytes.
 		toleranceBytes   = 4000
 		toleranceObjects = 50
 	)
@@ -112,7 +113,7 @@ func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 	}
 }
 
-// BenchmarkOneEndpoint should report the same cost for both sizes.
+// BenchmarkOneEndpoint measures applying one changed endpoint, in a small and a large site. It should report the same cost for both.
 func BenchmarkOneEndpoint(b *testing.B) {
 	for _, ingresses := range []int{scaleIngresses / 50, scaleIngresses} {
 		b.Run(fmt.Sprint(ingresses*scalePaths, "-routes"), func(b *testing.B) {
@@ -128,7 +129,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 	}
 }
 
-// toggleEndpoint makes the first endpoint of a Service of bigSite unready, or ready again.
+// toggleEndpoint makes the first endpoint of the Service with the given number unready, or ready again.
 func (e *loopTestEnv) toggleEndpoint(service int) {
 	next := *e.source.snap
 	key := numberedKey("s", service)
@@ -142,7 +143,8 @@ func (e *loopTestEnv) toggleEndpoint(service int) {
 	e.source.snap = &next
 }
 
-// withFeatures adds health checks, password Secrets and warnings, so that their lists also grow with the size of the cluster.
+// withFeatures adds health checks, password Secrets and warnings to a site. The loop keeps lists of those too, and these lists then grow
+// with the size of the site.
 func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	for _, service := range site.Services {
@@ -150,7 +152,7 @@ func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 	}
 	for i, in := range site.Ingresses {
 		switch i % 10 {
-		case 0:
+		case 0: // causes a warning
 			in.Annotations[prefix+"no-such-annotation"] = "true"
 		case 1:
 			key := numberedKey("users", i)
@@ -165,7 +167,8 @@ func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 
 type allocated struct{ objects, bytes uint64 }
 
-// allocatedForOneEndpoint returns the minimum of several sync runs, because the counters include all other goroutines.
+// allocatedForOneEndpoint returns what one pass allocates for a changed endpoint. It takes the minimum of 20 passes, because the runtime's
+// counters include the allocations of all other goroutines.
 func allocatedForOneEndpoint(t *testing.T, ingresses int) allocated {
 	t.Helper()
 	env, loop := serveSite(t, withFeatures(bigSite(t, ingresses)))
@@ -219,6 +222,7 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 	if err := loop.runPass(tb.Context(), time.Now()); err != nil {
 		tb.Fatal(err)
 	}
+	// Every second Ingress has a certificate. Check that the builder has accepted them.
 	if got := len(loop.lastBuild.Model.Certificates); got != len(site.Ingresses)/2 {
 		tb.Fatalf("%d certificates, problems %v", got, loop.lastBuild.Problems[:min(3, len(loop.lastBuild.Problems))])
 	}
@@ -260,6 +264,7 @@ func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 	return s
 }
 
+// numberedKey returns a key such as site/h00042. The prefix is "h" for Ingresses and their TLS Secrets, and "s" for Services.
 func numberedKey(prefix string, i int) snapshot.Key {
 	return snapshot.Key{Namespace: "site", Name: fmt.Sprintf("%s%05d", prefix, i)}
 }
@@ -303,7 +308,7 @@ func numberedEndpointSlice(service snapshot.Key, i int) *snapshot.EndpointSlice 
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
 	}
 	for e := range scaleEndpointsPerService {
-		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) // the conversions split i into bytes
+		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) // the two middle bytes are i, so no address repeats
 		s.Endpoints = append(s.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address}, Ready: true, Serving: true})
 	}
 	return s

@@ -18,13 +18,14 @@ import (
 )
 
 // These tests cover the background search for profiles that `nginx -t` rejects. A profile is a route's set of settings in nginx.conf.
-// The tests list Ingresses by name, and then the expected events: "reload", or "push" for an update without a reload.
-// "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
 //
 // runScenario runs the control loop with a fake clock, a fake builder and a fake nginx:
-//   - The builder turns each Ingress into a host of the same name. Its maps upstreams and profiles set the Service and the profile by
-//     Ingress name. The Ingresses "big-16m", "buffered" and "tls-…" get a profile of their own automatically.
-//   - newProfile(bodySize, buffering) returns a profile, which appears in nginx.conf as "@" and its name.
+//   - env.updateAndExpect("a*2 b*1", "push") replaces all Ingresses with a and b. It expects nginx to serve both after exactly the listed
+//     events: "reload", or "push" for an update without a reload. "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
+//   - env.expectHostsAndEvents makes the same checks without changing the Ingresses.
+//   - The builder turns each Ingress into a host of the same name. Its maps servicesByHost and profilesByHost set the host's Service and
+//     profile. The Ingresses "big-16m", "buffered" and "tls-…" get a profile of their own automatically.
+//   - newProfile(bodySize, buffering) returns a profile, which appears in nginx.conf as "@" followed by its name.
 //   - `nginx -t` fails if nginx.conf contains a key of invalidTexts, with the value as its error message. It also fails if nginx.conf
 //     contains all conflictingTexts together.
 
@@ -36,8 +37,9 @@ func (e *loopTestEnv) objectJSON(name string) string {
 	return e.nginx.dict.bodies[contentHash]
 }
 
-// prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile
-// and a different Service. If c is added, it has a valid new profile. Each nginx -t takes one second.
+// prepareSearch serves the Ingress a with the Service "one", and b with the Service "two". It then arranges for the next build to start a
+// search: in that build, b has a faulty profile and the Service "other". If a test adds the Ingress c, c has a valid new profile. Each
+// nginx -t takes one second.
 func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
 	env.builder.servicesByHost = map[string]string{"a": "one", "b": "two"}
 	env.startAndServe("a*1 b*1")
@@ -57,20 +59,22 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 		bad := prepareSearch(env)
 		before := env.objectJSON("host/b")
 		env.updateAndExpect("a*2 b*1", "push")
+		// While the search runs, a gets new endpoints at once. The new Ingress c is not served yet, because its profile is untested.
 		for n := 3; n < 6; n++ {
 			env.source.setIngresses(fmt.Sprint("a*", n), "b*1", fmt.Sprint("c*", n))
 			env.settle()
 			env.expectHostsAndEvents("a b", "push")
 			if got := env.objectJSON("upstream/ns/one/80"); !strings.Contains(got, fmt.Sprintf("10.0.0.%d:80", n)) {
-				t.Errorf("peers of a: %s", got)
+				t.Errorf("the upstream of a lacks the new endpoint: %s", got)
 			}
 			env.expectHealthy()
 		}
+		// b must still have its old version, and the upstream of its old Service "two".
 		if got := env.objectJSON("host/b"); got != before || !strings.Contains(env.objectJSON("upstream/ns/two/80"), "10.0.0.1:80") {
 			t.Errorf("b is %s, was %s; its peers: %s", got, before, env.objectJSON("upstream/ns/two/80"))
 		}
 		if len(env.builder.rejectedProfiles()) != 0 {
-			t.Errorf("rejected before the end: %v", env.builder.rejectedProfiles())
+			t.Errorf("profiles were rejected before the search has ended: %v", env.builder.rejectedProfiles())
 		}
 		env.wait(10 * time.Second)
 		// The search has rejected b's profile. c's profile was added later and is valid, so nginx is reloaded for it.
@@ -89,9 +93,10 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 }
 
 // New access control must take effect immediately, even on a host whose profile is still being tested.
-// Each map key is text that must then appear in the host's JSON.
+// Each function in the map restricts access to the host b. Its key is text that must then appear in the JSON of b.
 func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 	for want, restrictAccess := range map[string]func(*model.Host){
+		// The profile that nginx has loaded for b cannot run filters. So a route with a new login must fail closed, as "unavailable".
 		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
 		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" }, // an IP allow-list
 		"/admin": func(h *model.Host) {
@@ -108,6 +113,7 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 				}
 			}
 			for _, hosts := range []string{"a*2 b*1", "a*3 b*1"} {
+				// b must have the restriction, but must not refer to the faulty profile, which nginx has not loaded.
 				env.updateAndExpect(hosts, "push")
 				if got := env.objectJSON("host/b"); !strings.Contains(got, want) || strings.Contains(got, bad) {
 					t.Errorf("b is %s, want %s and a profile that nginx has", got, want)
@@ -118,7 +124,7 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 }
 
 // Twenty faulty profiles appear at once. The search must find all of them, without delaying the new Ingress b.
-func TestManyProfilesAreRefused(t *testing.T) {
+func TestManyProfilesAreRejected(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
 		invalidTexts, names := map[string]string{}, []string{"a"}
@@ -133,7 +139,8 @@ func TestManyProfilesAreRefused(t *testing.T) {
 		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, invalidTexts })
 		env.source.setIngresses(names...)
 		env.settle()
-		env.expectHostsAndEvents("a")
+		env.expectHostsAndEvents("a") // no event: the new Ingresses wait for the search
+		// This update leaves out the "tls-" Ingresses, so add them again afterwards.
 		env.updateAndExpect("a b", "push")
 		names = append(names, "b")
 		env.source.setIngresses(names...)
@@ -165,7 +172,7 @@ func TestReloadsGoOnWhileProfilesAreSearched(t *testing.T) {
 }
 
 // An upgraded daemon has forgotten the rejected profile and searches again. It must load its new Lua code and push changes meanwhile.
-func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
+func TestLuaUpgradeWithARejectedProfile(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		bad := prepareSearch(env)
 		env.updateAndExpect("a*2 b*1", "push")
@@ -173,10 +180,10 @@ func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
 		env.expectHostsAndEvents("a b", "push")
 		env.stop()
 
-		profiles, upstreams := env.builder.profilesByHost, env.builder.servicesByHost
-		env.newDaemon("next")
-		env.builder.profilesByHost, env.builder.servicesByHost = profiles, upstreams
-		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
+		profiles, services := env.builder.profilesByHost, env.builder.servicesByHost
+		env.newDaemon("next") // replaces env.builder and env.cfg, and keeps the running nginx
+		env.builder.profilesByHost, env.builder.servicesByHost = profiles, services
+		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2" // the previous daemon had "build1"
 		env.start()
 		env.updateAndExpect("a*3 b*1", "reload", "push")
 		if len(env.builder.rejectedProfiles()) != 0 || env.nginx.luaBuild != "build2" {
@@ -202,6 +209,7 @@ func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
+		// Give b another faulty profile, to start a second search.
 		env.builder.profilesByHost["b"] = newProfile(model.Body256M, false)
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts["256m"] = "invalid size" })
 		env.updateAndExpect("a*4 b*1", "push")
@@ -225,10 +233,11 @@ func TestNoProfileIsAtFault(t *testing.T) {
 		if s := env.loop.Status(); !errors.As(s.Err, &refused) || s.Ready || len(env.builder.rejectedProfiles()) != 0 {
 			t.Errorf("status %+v, rejected %v", s, env.builder.rejectedProfiles())
 		}
-		tests := env.nginx.tests
+		testsSoFar := env.nginx.tests
+		// The loop is backing off, so it must not run nginx -t again yet.
 		env.wait(400 * time.Millisecond)
-		if env.nginx.tests != tests {
-			t.Errorf("%d more runs of nginx -t", env.nginx.tests-tests)
+		if env.nginx.tests != testsSoFar {
+			t.Errorf("%d more runs of nginx -t", env.nginx.tests-testsSoFar)
 		}
 		env.changeNginx(func(n *fakeNginx) { n.conflictingTexts = nil })
 		env.wait(10 * time.Second)
@@ -239,27 +248,30 @@ func TestNoProfileIsAtFault(t *testing.T) {
 // New faulty profiles arrive faster than the searches finish. The valid profile of the Ingress "good" must still get loaded.
 func TestBadProfilesKeepComing(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		const n = 40
+		const faultyCount = 40
 		env.builder.profilesByHost = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
 		invalidTexts := map[string]string{}
-		for i := range n {
+		for i := range faultyCount {
 			bad := model.Profile{BufferSize: uint16(8 + i)}
 			env.builder.profilesByHost[fmt.Sprintf("n%02d", i)] = bad
 			invalidTexts["@"+nginxconf.ProfileName(bad)] = "invalid size"
 		}
 		env.startAndServe("a")
-		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, invalidTexts })
+		env.changeNginx(func(faultyCount *fakeNginx) {
+			faultyCount.testDuration, faultyCount.invalidTexts = time.Second, invalidTexts
+		})
 		names := []string{"a", "good"}
-		for i := range n {
+		for i := range faultyCount {
 			names = append(names, fmt.Sprintf("n%02d", i))
 			env.source.setIngresses(names...)
 			env.wait(500 * time.Millisecond)
-			if served := strings.Contains(env.servedHosts(), "good"); i > n/2 && !served {
+			// Halfway through the arrivals, "good" must be served.
+			if served := strings.Contains(env.servedHosts(), "good"); i > faultyCount/2 && !served {
 				t.Fatalf("after %d: the proxy serves %q", i, env.servedHosts())
 			}
 		}
 		env.wait(2 * time.Minute)
-		if len(env.builder.rejectedProfiles()) != n || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
+		if len(env.builder.rejectedProfiles()) != faultyCount || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
 			t.Errorf("%d rejected, the proxy serves %q", len(env.builder.rejectedProfiles()), env.servedHosts())
 		}
 		env.expectHealthy()

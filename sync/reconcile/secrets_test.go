@@ -49,9 +49,11 @@ func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resul
 	return r
 }
 
-// TestAPassWaitsForSecrets checks that the loop applies nothing while a newly referenced Secret is being fetched, so that the Secret
-// is not reported as missing. The expectations list the Ingresses that nginx serves, and then any reload or push of routes.
-// For example, updateAndExpect("a b", "push") publishes the Ingresses a and b, and expects nginx to serve them after exactly one push.
+// TestAPassWaitsForSecrets checks that the loop applies nothing while a newly referenced Secret is being fetched, so that the Secret is not
+// reported as missing.
+//
+// runScenario runs the loop with a fake nginx. updateAndExpect("a b", "push") publishes the Ingresses a and b, and expects nginx to serve
+// them after exactly one push of routes and no reload. expectHostsAndEvents makes the same checks without publishing anything.
 func TestAPassWaitsForSecrets(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		secrets := &fakeSecrets{}
@@ -59,7 +61,7 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		env.start()
 		env.source.setIngresses("a")
 		env.wait(fetchTimeout / 2)
-		env.expectHostsAndEvents("")
+		env.expectHostsAndEvents("") // nginx serves nothing yet
 		secrets.finishFetch("a")
 		env.updateAndExpect("a", "reload", "push")
 		if !slices.Equal(secrets.wanted, []snapshot.Key{{Name: "a"}}) {

@@ -32,8 +32,8 @@ var (
 	clientAddress = netip.MustParsePrefix("192.0.2.100/24")
 )
 
-// lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address
-// (rival), and a client. Only the client has an IPv4 address at the start.
+// lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address (rival),
+// and a client. Only the client has an IPv4 address at the start.
 type lab struct {
 	t                    *testing.T
 	lan                  *netns.LAN
@@ -103,6 +103,7 @@ func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	link := openLink(t, l.local)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.resolveVIP()
+	// Move the VIP from the rival to the local host.
 	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
 	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
@@ -168,7 +169,7 @@ func (l *lab) expectRequests(count int) <-chan error {
 func TestProbe(t *testing.T) {
 	l := newLab(t)
 	link := openLink(t, l.local)
-	probesSeen := l.expectRequests(2)
+	probesSeen := l.expectRequests(2) // starts to listen, before the probe is sent
 	ownerMAC, found, err := link.Probe(t.Context(), vip)
 	if err != nil || found || ownerMAC != nil {
 		t.Errorf("nobody has it, got %s, %t, %v", ownerMAC, found, err)
@@ -234,7 +235,8 @@ func TestConflicts(t *testing.T) {
 	l := newLab(t)
 	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	second := netip.MustParseAddr("192.0.2.11")
-	announce(t, rivalLink) // not watched yet
+	// Before Watch is called, no announcement is a conflict.
+	announce(t, rivalLink)
 	announce(t, link)
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
@@ -263,14 +265,16 @@ func TestConflicts(t *testing.T) {
 			t.Errorf("conflict %+v, want the rival's", c)
 		}
 	}
+	// After Watch(nil), announcements are no conflicts again.
 	link.Watch(nil)
 	announce(t, rivalLink)
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
 }
 
-// awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival announces a marker address until
-// link sees it, and packets arrive in order.
+// awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival keeps announcing a marker address,
+// while link probes for that address and takes an announcement as the reply. Packets arrive in order, so once link has seen the marker, it
+// has also seen all earlier packets.
 func (l *lab) awaitDelivery(link, rivalLink *arp.Link) {
 	l.t.Helper()
 	marker := netip.MustParseAddr("192.0.2.99")
@@ -395,6 +399,7 @@ func TestAThousandAnnouncements(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		// Collect conflicts until none arrives for 10 ms.
 		for more := true; more; {
 			select {
 			case c := <-rivalLink.Conflicts():

@@ -19,8 +19,10 @@ func requestFrame(t testing.TB, sender string) []byte {
 // parseSender must return the sender's addresses only for valid IPv4 ARP packets that have a sender IP.
 func TestParseSender(t *testing.T) {
 	announcement := requestFrame(t, "192.0.2.10") // a gratuitous ARP of 42 bytes, in which the sender asks for its own address
-	// withByte returns a copy of the announcement with one byte replaced. Offset 16 is the protocol type, 18 and 19 are the lengths of
-	// the hardware and protocol addresses, and 21 is the operation (2 for a reply).
+	// withByte returns a copy of the announcement with one byte replaced. These offsets are used:
+	//   - 16 is the first byte of the protocol type, which is 0x08 for IPv4 and 0x86 for IPv6.
+	//   - 18 is the length of a hardware address, and 19 is the length of a protocol address.
+	//   - 21 is the operation, which is 2 for a reply.
 	withByte := func(offset int, value byte) []byte {
 		f := append([]byte(nil), announcement...)
 		f[offset] = value

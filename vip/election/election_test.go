@@ -8,8 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestOwner checks which host is elected to own a virtual IP address (VIP). A candidate is "settled" once it has been ready for the
-// preempt delay, and only then may it take the VIP from the current owner. A "draining" host is being taken out of service.
+// TestOwner checks which host is elected to own a virtual IP address (VIP). A ready host with a higher priority takes the VIP from the
+// current owner (preemption), unless noPreempt is set. It may do so only once it is "settled", which means that it has been ready for the
+// preempt delay. A "draining" host is being taken out of service.
 func TestOwner(t *testing.T) {
 	ready := func(host Host, priority uint8) Candidate {
 		return Candidate{Host: host, Priority: priority, Ready: true, Settled: true}
@@ -75,7 +76,7 @@ func drawCandidates(t *rapid.T) []Candidate {
 func TestOwnerDoesNotDependOnCandidateOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := drawCandidates(t)
-		p := Policy{VIP: rapid.StringN(0, 8, -1).Draw(t, "vip"), NoPreempt: rapid.Bool().Draw(t, "nopreempt")}
+		p := Policy{VIP: rapid.StringN(0, 8, -1).Draw(t, "vip"), NoPreempt: rapid.Bool().Draw(t, "nopreempt")} // a name of 0 to 8 characters
 		current := rapid.SampledFrom([]Host{"", "host0", "host1", "gone"}).Draw(t, "current")
 		owner := Owner(p, list, current)
 		if got := Owner(p, rapid.Permutation(list).Draw(t, "order"), current); got != owner {
@@ -90,11 +91,11 @@ func TestOwnerDoesNotDependOnCandidateOrder(t *testing.T) {
 			t.Fatalf("the owner %q of %+v is not ready", owner, list)
 		}
 		// A settled host that has just won an unowned VIP must keep it when the election is repeated, even if preemption is allowed.
-		again := Owner(p, list, owner)
+		secondOwner := Owner(p, list, owner)
 		wasUnowned := current == ""
-		wasPreempted := again != owner && !p.NoPreempt
+		wasPreempted := secondOwner != owner && !p.NoPreempt
 		if wasUnowned && wasPreempted && list[ownerIndex].Settled {
-			t.Fatalf("the first election chose %q, the second %q", owner, again)
+			t.Fatalf("the first election chose %q, the second %q", owner, secondOwner)
 		}
 	})
 }

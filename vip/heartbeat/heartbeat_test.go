@@ -19,10 +19,12 @@ import (
 
 const waitTimeout = 20 * time.Second
 
+// secret returns a key of 32 bytes. Unless a test says otherwise, all hosts use secret("k").
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
-// heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
+// heartbeats on two channels: a TCP session and UDP. To prove that it is alive, a member must echo the nonce of a challenge packet.
+//
 // Status() has one entry for each member. In that entry, Channels[0] describes the TCP session, and Channels[1] describes UDP.
 //
 // A member is declared Silent after Config.Misses intervals without a packet. It is declared Crashed if its TCP session closes and a new
@@ -123,6 +125,7 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 			b := startDetector(t, Config{Host: "b", Listen: listen})
 			c := startDetector(t, Config{Host: "c", Listen: listen})
 			connectAll(t, a, b, c)
+			// A host can publish some bytes as its state, which the other hosts receive as a State event.
 			buffer := []byte("ready")
 			if err := b.Publish(buffer); err != nil {
 				t.Fatal(err)
@@ -135,10 +138,10 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 					}
 				}
 			}
-			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool {
+			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool { // both channels of both members
 				for _, memberStatus := range a.Status() {
-					for _, detectorStatus := range memberStatus.Channels {
-						if detectorStatus.Heartbeats < 2 {
+					for _, channelStatus := range memberStatus.Channels {
+						if channelStatus.Heartbeats < 2 {
 							return false
 						}
 					}
@@ -163,6 +166,7 @@ func TestPublishRejectsOversizedState(t *testing.T) {
 	}
 }
 
+// Each function makes a valid configuration invalid. Its key is a part of the expected error.
 func TestInvalidConfigIsRejected(t *testing.T) {
 	good := Config{Host: "a", Keys: [][]byte{secret("k")}, Listen: netip.MustParseAddrPort("127.0.0.1:0")}
 	for want, breakConfig := range map[string]func(*Config){
@@ -190,13 +194,14 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 }
 
 func TestErrorNamesThePortInUse(t *testing.T) {
-	tcp := startDetector(t, Config{Host: "a"})
+	// A running detector occupies a TCP port, and a plain socket occupies a UDP port.
+	running := startDetector(t, Config{Host: "a"})
 	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer udp.Close()
-	for name, at := range map[string]netip.AddrPort{"TCP": tcp.Address(), "UDP": udp.LocalAddr().(*net.UDPAddr).AddrPort()} {
+	for name, at := range map[string]netip.AddrPort{"TCP": running.Address(), "UDP": udp.LocalAddr().(*net.UDPAddr).AddrPort()} {
 		d, err := New(Config{Host: "b", Keys: [][]byte{secret("k")}, Listen: at})
 		if err == nil {
 			_ = d.Close()
@@ -212,6 +217,7 @@ func TestErrorNamesThePortInUse(t *testing.T) {
 
 func TestInvalidMembersAreRejected(t *testing.T) {
 	d := startDetector(t, Config{Host: "a"})
+	// The members have no name, no address, and no port, in that order.
 	for _, p := range []Member{{Host: "", Address: d.Address()}, {Host: "b"}, {Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}} {
 		if err := d.SetMembers([]Member{p}); err == nil {
 			t.Errorf("%+v: accepted", p)
@@ -242,8 +248,9 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		if got := c.receiver.Status()[0]; got.VerdictName != "unknown" {
 			t.Errorf("%s is %s, although it uses another key", c.member, got.VerdictName)
 		}
+		// Each of the two channels logs a sender only once for each reason, so only a few lines may appear.
 		if lines := strings.Count(c.receiver.log.String(), "packet rejected"); lines < 1 || lines > 4 {
-			t.Errorf("%d log lines, want one per detector and reason:\n%s", lines, c.receiver.log)
+			t.Errorf("%d log lines, want one per channel and reason:\n%s", lines, c.receiver.log)
 		}
 		if strings.Contains(c.receiver.log.String(), string(secret("k"))) || strings.Contains(c.receiver.log.String(), string(secret("x"))) {
 			t.Error("the log contains a key")
@@ -251,8 +258,8 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 	}
 }
 
-// A rotation has three steps: append the new key, move it to the front, and remove the old key. No packet may be rejected and no host
-// may be declared dead during these steps.
+// The first key signs outgoing packets, and all keys are accepted on incoming ones. So a rotation has three steps: append the new key, move
+// it to the front, and remove the old key. No packet may be rejected and no host may be declared dead during these steps.
 func TestKeysRotateWithoutAGap(t *testing.T) {
 	a := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20})
 	b := startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
@@ -264,6 +271,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 			if err := d.SetKeys(keys); err != nil {
 				t.Fatal(err)
 			}
+			// Let a few heartbeats pass in both directions before the next host changes its keys.
 			atA, atB := heartbeatCount(a), heartbeatCount(b)
 			netns.Eventually(t, waitTimeout, "heartbeats go on", func() bool { return heartbeatCount(a) > atA+3 && heartbeatCount(b) > atB+3 })
 		}
@@ -283,14 +291,14 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	}
 }
 
-// fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so
-// changing the incarnation simulates a restart.
+// fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so changing
+// the incarnation simulates a restart. Most tests create it with the host name "w" and the arbitrary incarnation 7.
 type fakeMember struct {
 	t           *testing.T
 	host        string
 	ring        keyring
 	incarnation uint64
-	counter     uint64
+	counter     uint64 // the sequence number of the last packet
 	listener    *net.TCPListener
 	udp         *net.UDPConn
 }
@@ -335,6 +343,7 @@ func (m *fakeMember) sendUDP(to *runningDetector, b []byte) {
 	}
 }
 
+// writeFrames writes packets to a TCP session, each preceded by its length.
 func (m *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	m.t.Helper()
 	for _, p := range packets {
@@ -346,8 +355,8 @@ func (m *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	}
 }
 
-// acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge (the greeting), waits for the
-// response, and then responds to the detector's challenge.
+// acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge, which is called the greeting. It
+// waits for the detector's response, and then responds to the detector's own challenge.
 func (m *fakeMember) acceptSession() net.Conn {
 	m.t.Helper()
 	conn, err := m.listener.Accept()
@@ -439,6 +448,7 @@ func TestSuccessfulRedialIsNotACrash(t *testing.T) {
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
 	}
+	// Close the session again, and accept the next one as a restarted process.
 	waitOneInterval(t, a)
 	_ = conn.Close()
 	fake.incarnation = 8
@@ -512,6 +522,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
+	// The member comes up with one heartbeat and a response to a challenge. The test replays that heartbeat later.
 	recorded := fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, "")
 	fake.sendUDP(a, recorded)
 	fake.respondOverUDP(a)
@@ -532,7 +543,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	if after := udpStatus(); !after.LastReceived.Equal(before.LastReceived) {
 		t.Error("a replay counts as heard")
 	}
-	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay.
+	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay. It is only counted as Unproven.
 	a.waitForEvent(t, Silent)
 	fake.sendUDP(a, fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, ""))
 	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udpStatus().Unproven > 0 })
@@ -544,6 +555,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 		fake.respondOverUDP(a) // may need several attempts, because challenges from before the timeout do not count
 		return a.Status()[0].Verdict == Up
 	})
+	// The member was declared Silent although the same process was still running, which counts as a false silence.
 	if e := a.waitForEvent(t, Up); e.Restarted || a.Status()[0].FalseSilences != 1 {
 		t.Errorf("got %+v, status %+v: want one false silence and no restart", e, a.Status()[0])
 	}
@@ -585,23 +597,26 @@ func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
 	}
 }
 
+// A host that has the right key but is not a member may have just joined the group. So it is logged only after unknownHostGrace.
 func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
 	log := &logBuffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
-	early := RejectedSender{Channel: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
-	rejections.record(early, now)
-	rejections.record(early, now.Add(unknownHostGrace-1))
+	unknownHost := RejectedSender{Channel: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
+	rejections.record(unknownHost, now)
+	rejections.record(unknownHost, now.Add(unknownHostGrace-1))
 	if log.String() != "" {
 		t.Errorf("logged during the grace period: %s", log)
 	}
-	rejections.record(early, now.Add(unknownHostGrace))
-	rejections.record(early, now.Add(2*unknownHostGrace))
-	if n := strings.Count(log.String(), "claims=b"); n != 1 {
+	rejections.record(unknownHost, now.Add(unknownHostGrace))
+	rejections.record(unknownHost, now.Add(2*unknownHostGrace))
+	if n := strings.Count(log.String(), "claims=b"); n != 1 { // "claims" is the log attribute for ClaimedHost
 		t.Errorf("%d lines, want one", n)
 	}
 }
 
+// Packets from 1,000 addresses must fill neither the list of rejected senders nor the log. The log gets at most rejectionLogBurst lines
+// within one rejectionLogInterval.
 func TestRejectedSendersAreBounded(t *testing.T) {
 	log := &logBuffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))

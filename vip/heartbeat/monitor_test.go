@@ -14,12 +14,12 @@ import (
 
 // monitorFixture drives a monitor with a fake clock, and simulates the packets of two other hosts (members), alpha and beta.
 //
-// The monitor decides whether members are alive. It receives heartbeats through three detectors: the TCP session, UDP and an Ethernet
-// link. With the settings here, a member is "quiet" after 200 ms without a packet, and "silent" (dead) after 300 ms. A member proves
-// that it is alive by echoing a nonce (a challenge). An incarnation is the ID of a member's process.
+// The monitor decides whether members are alive. It receives heartbeats on three channels, also called detectors: the TCP session, UDP and
+// an Ethernet link. With the settings here, a member is "quiet" after 200 ms without a packet, and "silent" (dead) after 300 ms. A member
+// proves that it is alive by echoing the nonce of a challenge. An incarnation is the ID of a member's process.
 //
 // The monitor reports its findings as events. Besides "up", "quiet", "silent" and "crashed", the tests expect these events:
-//   - "lost" and "regained": a single detector has stopped or resumed receiving the packets of a live member.
+//   - "lost" and "regained": a single channel has stopped or resumed receiving the packets of a live member.
 //   - "left": the member has announced its shutdown with a farewell packet.
 //   - "state": the member's heartbeats carry a new payload.
 //   - "clash": two processes use the same host name.
@@ -35,11 +35,11 @@ const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100
 // secondIncarnation identifies another process of a member, for example after a restart.
 const secondIncarnation = 99
 
-// These are positions in the fixture's status(), and in each member's list of Channels.
+// These are the positions of the members in the result of status(), and the position of UDP in a member's list of Channels.
 const (
 	alphaStatusIndex = 0
 	betaStatusIndex  = 1
-	udpDetectorIndex = 1
+	udpChannelIndex  = 1
 )
 
 func newMonitorFixture(t *testing.T) *monitorFixture {
@@ -54,7 +54,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 	return &monitorFixture{t: t, monitor: m, now: start}
 }
 
-// advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
+// advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each channel in via.
 // Without any hosts, the time passes in silence.
 func (f *monitorFixture) advance(d time.Duration, via []ChannelName, hosts ...string) {
 	for end := f.now.Add(d); f.now.Before(end); {
@@ -76,7 +76,8 @@ func (f *monitorFixture) sendFrom(host string, via ChannelName, k kind) {
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
 func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[0]) }
 
-// respond makes the given process of the host respond to its queued challenges.
+// respond makes one process of the host, given by its incarnation, respond to the challenges that the monitor has queued for that host. It
+// then empties the queue.
 func (f *monitorFixture) respond(host string, incarnation uint64) {
 	for _, challenge := range f.challenges {
 		if challenge.host == host {
@@ -128,13 +129,13 @@ func (f *monitorFixture) connect(hosts ...string) {
 	f.takeEvents()
 }
 
-func allDetectors() []ChannelName { return []ChannelName{Session, UDP, linkChannelName("eth0")} }
+func allChannels() []ChannelName { return []ChannelName{Session, UDP, linkChannelName("eth0")} }
 
 func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f := newMonitorFixture(t)
-	f.advance(time.Second, allDetectors(), "alpha")
+	f.advance(time.Second, allChannels(), "alpha")
 	f.wantEvents("heartbeats alone", "")
-	if got := f.status()[alphaStatusIndex]; got.Channels[udpDetectorIndex].Unproven == 0 || got.VerdictName != "unknown" {
+	if got := f.status()[alphaStatusIndex]; got.Channels[udpChannelIndex].Unproven == 0 || got.VerdictName != "unknown" {
 		t.Errorf("status %+v: want heartbeats counted as unproven", got)
 	}
 	f.respond("alpha", f.incarnationOf("alpha"))
@@ -144,17 +145,18 @@ func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
-	f.advance(time.Second, allDetectors(), "alpha", "beta")
+	f.advance(time.Second, allChannels(), "alpha", "beta")
 	f.wantEvents("both heard", "")
+	// From here on, beta sends nothing, and alpha sends only on the Ethernet link.
 	f.advance(300*time.Millisecond, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for three intervals", "beta quiet")
 	f.advance(step, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for longer", "beta silent")
 	f.advance(time.Second, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
-	f.advance(step, allDetectors(), "alpha")
+	f.advance(step, allChannels(), "alpha")
 	f.wantEvents("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
-	if s := f.status()[alphaStatusIndex].Channels[udpDetectorIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
+	if s := f.status()[alphaStatusIndex].Channels[udpChannelIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
 		t.Errorf("counted %+v, want one loss and one regain", s)
 	}
 }
@@ -165,7 +167,7 @@ func TestNextDeadlineMatchesTheTimeouts(t *testing.T) {
 		t.Errorf("due at %v before anybody is known", at)
 	}
 	f.connect("alpha")
-	f.advance(time.Second, allDetectors(), "alpha")
+	f.advance(time.Second, allChannels(), "alpha")
 	heard := f.now
 	for _, c := range []struct {
 		after time.Duration
@@ -192,7 +194,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 	f.connect("alpha")
 	for range 10 {
 		f.now = f.now.Add(f.interval / 2)
-		for _, via := range allDetectors() {
+		for _, via := range allChannels() {
 			f.sendFrom("alpha", via, kindHeartbeat)
 		}
 		f.now = f.now.Add(f.interval / 2)
@@ -203,6 +205,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 		}
 	}
 	f.takeEvents()
+	// alpha stops sending. Tick exactly when the monitor asks for it, until it gives alpha up.
 	heard := f.members["alpha"].lastHeard()
 	for f.members["alpha"].verdict == Up {
 		f.now = f.nextTick
@@ -221,9 +224,9 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 	}
 }
 
-// While this process is stalled, heartbeats wait unread in its sockets. So the first tick after a stall must never declare a member
-// silent. The test varies when the stall begins (phase) and how much it delays the tick (late). It also varies how many heartbeats a
-// member may miss before it counts as silent (misses).
+// A stall is a time in which this process does not run, for example on an overloaded machine. Meanwhile, heartbeats wait unread in its
+// sockets. So the first tick after a stall must never declare a member silent. The test varies when the stall begins (phase) and how much
+// it delays the tick (late). It also varies how many heartbeats a member may miss before it counts as silent (misses).
 func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 	for _, misses := range []int{2, 3, 10} {
 		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
@@ -231,7 +234,7 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 				f := newMonitorFixture(t)
 				f.misses = misses
 				f.connect("alpha")
-				f.advance(2*time.Second, allDetectors(), "alpha")
+				f.advance(2*time.Second, allChannels(), "alpha")
 				f.now = f.now.Add(phase)
 				f.tick(f.now)
 				f.scheduleEarlierTick(f.now)
@@ -255,11 +258,11 @@ func TestDetectorThatNeverReceivesIsReportedLost(t *testing.T) {
 func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
-	f.advance(time.Second, allDetectors(), "beta")
-	f.advance(500*time.Millisecond, allDetectors())
+	f.advance(time.Second, allChannels(), "beta")
+	f.advance(500*time.Millisecond, allChannels())
 	f.wantEvents("silence", "beta quiet, beta silent")
-	f.challenges = nil
-	f.advance(500*time.Millisecond, allDetectors(), "beta")
+	f.challenges = nil // drop the challenges from before the timeout, so that beta responds only to new ones
+	f.advance(500*time.Millisecond, allChannels(), "beta")
 	f.wantEvents("newer heartbeats of the same process", "")
 	f.respond("beta", f.incarnationOf("beta"))
 	f.wantEvents("after the response", "beta up")
@@ -270,7 +273,7 @@ func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 }
 
 func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
-	// The first heartbeat of beta makes the monitor queue a challenge. In the response, the incarnation and the counter are arbitrary.
+	// The first heartbeat of beta makes the monitor queue a challenge. In the response, the incarnation and the sequence number are arbitrary.
 	validResponse := func(f *monitorFixture) packet {
 		return packet{kind: kindResponse, from: "beta", to: "self", incarnation: 77, sequence: 1e6, nonce: f.challenges[0].nonce}
 	}
@@ -366,7 +369,7 @@ func TestAFalseCrashIsCounted(t *testing.T) {
 func TestTimeoutsRestartAfterOwnStall(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
-	f.advance(time.Second, allDetectors(), "alpha", "beta")
+	f.advance(time.Second, allChannels(), "alpha", "beta")
 	f.now = f.now.Add(10 * time.Second)
 	f.tick(f.now)
 	f.wantEvents("the first tick after the stall", "")
@@ -375,10 +378,11 @@ func TestTimeoutsRestartAfterOwnStall(t *testing.T) {
 	if f.stalls != 1 {
 		t.Errorf("%d stalls counted, want 1", f.stalls)
 	}
-	f.advance(time.Second, allDetectors(), "alpha")
+	f.advance(time.Second, allChannels(), "alpha")
 	f.wantEvents("beta is really gone", "beta silent")
 }
 
+// The monitor stalls for 5 s just after the signs of a crash. beta's proof may be waiting unread, so beta must get another chance.
 func TestCrashDeadlineIsExtendedAfterOwnStall(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
@@ -404,9 +408,9 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	for _, p := range []packet{newest, old} {
 		f.handlePacket(f.now.Add(time.Second), UDP, p)
 	}
-	f.handlePacket(f.now, Session, old) // a slower channel
+	f.handlePacket(f.now, Session, old) // new on the TCP session, but its state is older than the one that UDP has brought
 	f.wantEvents("a duplicate, a reordered packet, a slower channel", "")
-	udp := f.status()[betaStatusIndex].Channels[udpDetectorIndex]
+	udp := f.status()[betaStatusIndex].Channels[udpChannelIndex]
 	if udp.StalePackets != 2 {
 		t.Errorf("%d stale packets counted, want 2", udp.StalePackets)
 	}
@@ -414,8 +418,8 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 		t.Errorf("a stale packet has moved LastReceived to %v", udp.LastReceived)
 	}
 
-	// beta falls silent and restarts. Packets of its earlier process must then be ignored, however high their counter is.
-	f.advance(time.Second, allDetectors())
+	// beta falls silent and restarts. Packets of its earlier process must then be ignored, however high their sequence number is.
+	f.advance(time.Second, allChannels())
 	f.takeEvents()
 	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.wantEvents("a new process", "beta up restarted")
@@ -437,7 +441,8 @@ func TestAnnouncedShutdownIsNotACrash(t *testing.T) {
 	f.wantEvents("farewell, then the end of the session", "beta left")
 }
 
-// A second process with beta's name looks like a restart at first. When the first process connects again, both must be running.
+// A second process with beta's name looks like a restart at first. If the first process then connects again, two processes must be using
+// that name, which the monitor reports as a clash.
 func TestDuplicateHostNameIsReported(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
@@ -459,7 +464,7 @@ func TestRemovedMemberCausesNoEvents(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
 	f.setMembers([]Member{{Host: "alpha"}})
-	f.advance(time.Second, allDetectors(), "alpha")
+	f.advance(time.Second, allChannels(), "alpha")
 	f.wantEvents("beta forgotten", "")
 	if len(f.status()) != 1 {
 		t.Errorf("%d peers, want 1", len(f.status()))
@@ -482,6 +487,7 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	f.sendFrom("beta", UDP, kindFarewell)
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	publish("beta", "3")
+	// beta's state "2" has replaced "1" in the queue.
 	if got := string(f.events[0].State); got != "2" {
 		t.Errorf("the first state is %q, want 2", got)
 	}
@@ -510,11 +516,11 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 			// Lose one packet in three, unless the timeout is near.
 			isLost := random.IntN(3) == 0 && sinceLastDelivery <= 200*time.Millisecond
 			if !isLost {
-				f.handlePacket(f.now, allDetectors()[random.IntN(3)], p)
+				f.handlePacket(f.now, allChannels()[random.IntN(3)], p)
 				sinceLastDelivery = 0
 			}
-			for range random.IntN(3) { // replay earlier packets on random detectors
-				f.handlePacket(f.now, allDetectors()[random.IntN(3)], sent[random.IntN(len(sent))])
+			for range random.IntN(3) { // replay earlier packets on random channels
+				f.handlePacket(f.now, allChannels()[random.IntN(3)], sent[random.IntN(len(sent))])
 			}
 			f.tick(f.now)
 			for _, e := range f.events {

@@ -10,9 +10,11 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// testKeyring returns a keyring with one key per secret. Each secret is repeated to reach the minimum key length. In the tests, seal
-// encodes and signs a heartbeat packet, and open verifies and decodes it. A keyring is a slice, and ring[0] is the key that signs.
-// A packet names its channel, such as UDP or Ethernet (overLink). open rejects a packet that has arrived on another channel.
+// In these tests, seal encodes and signs a heartbeat packet, and open verifies and decodes it. A keyring is a slice of keys, and ring[0] is
+// the key that signs. A packet names its channel, such as UDP (overUDP) or Ethernet (overLink). open takes the channel on which the packet
+// has arrived, and rejects a packet that names another one.
+
+// testKeyring returns a keyring with one key per secret. Each secret is repeated to reach the minimum key length.
 func testKeyring(t testing.TB, secrets ...string) keyring {
 	t.Helper()
 	list := make([][]byte, 0, len(secrets))
@@ -102,6 +104,7 @@ func TestRejectionReasons(t *testing.T) {
 			if !errors.Is(err, c.want) {
 				t.Errorf("error %v, want %v", err, c.want)
 			}
+			// Unless the packet is malformed, open still returns the sender's claimed name, for the log.
 			if !errors.Is(c.want, errMalformed) && got.from != "alpha" {
 				t.Errorf("the reported sender is %q, want alpha", got.from)
 			}
@@ -139,7 +142,7 @@ func FuzzOpen(f *testing.F) {
 	}
 	f.Add(ring[0].seal(largestPacket()), byte(overLink))
 	f.Add(ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, from: "a"}), byte(overUDP))
-	f.Add([]byte(magic), byte(0))
+	f.Add([]byte(magic), byte(0)) // only the bytes with which every packet starts
 	f.Fuzz(func(t *testing.T, b []byte, over byte) {
 		p, err := ring.open(b, channel(over))
 		for _, host := range []string{p.from, p.to} {
@@ -153,6 +156,7 @@ func FuzzOpen(f *testing.F) {
 		if err != nil {
 			return
 		}
+		// The input may have padding after the packet.
 		if again := ring[0].seal(p); !bytes.Equal(again, b[:len(again)]) {
 			t.Fatalf("accepted %x, which encodes as %x", b, again)
 		}

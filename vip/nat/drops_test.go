@@ -5,8 +5,10 @@ import (
 	"time"
 )
 
-// The detector finds firewall drops by comparing two counters of new connections: offered is counted before the firewalls, and passed
-// after them. The rows are successive readings. wantInARow is the number of drops since a connection last got through, and is reset
+// The detector finds firewall drops by comparing two counters of new connections: offered is counted before the firewalls, and passed after
+// them. So the growth of offered - passed is the number of new drops.
+//
+// The rows are successive readings of one detector. wantInARow is the number of drops since a connection last got through. It is reset
 // after a minute without drops.
 func TestOnlyRecentDropsCount(t *testing.T) {
 	var detector dropDetector
@@ -17,6 +19,7 @@ func TestOnlyRecentDropsCount(t *testing.T) {
 		offered, passed, wantInARow uint64
 	}{
 		{name: "drops from before the first reading are ignored", second: 0, offered: 1000, passed: 900, wantInARow: 0},
+		// In the next reading, passed grows by 11 and offered only by 10. offered catches up in the reading after that.
 		{name: "a packet arrives between the reads of the two counters", second: 1, offered: 1010, passed: 911, wantInARow: 0},
 		{name: "that packet is not counted as a drop later", second: 2, offered: 1011, passed: 911, wantInARow: 0},
 		{name: "a firewall starts to drop", second: 3, offered: 1014, passed: 911, wantInARow: 3},

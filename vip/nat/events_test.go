@@ -20,15 +20,18 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// eventLab tests that LimitEvents suppresses unneeded conntrack events, but keeps those that connection replication needs. It has a
-// client, a pod and a gateway host. The host forwards port 80 of its virtual IP address (VIP) to the pod, and serves port 81 itself.
+// Open connections are replicated to other hosts, which relies on the kernel's conntrack events. LimitEvents must suppress the events that
+// replication does not need, and keep the others.
+
+// eventLab is the network for these tests: a client, a pod and a gateway host. The host forwards port 80 of its virtual IP address (VIP) to
+// the pod, and serves port 81 itself.
 type eventLab struct {
 	*testing.T
 	client    *netns.Namespace
 	table     *conntrack.Table
 	listeners map[uint16]net.Listener // by the port of the VIP
-	events    *conntrack.Events
-	updates   *nfnetlink.Socket // receives all update events, without a filter
+	events    *conntrack.Events       // the events as replication sees them
+	updates   *nfnetlink.Socket       // all update events that the kernel sends, without a filter
 }
 
 func lanAddress(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
@@ -50,8 +53,8 @@ func newEventLab(t *testing.T) *eventLab {
 	}
 	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
 	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
-	// Install the nftables rules. The empty functions here and below could pause bulk work, which tests do not need. The zero ReplyPath
-	// lets the VIP be the NAT source on all interfaces.
+	// Install the nftables rules. The empty functions passed to Open and conntrack.Open are hooks for pausing during long work, which tests do
+	// not need. The zero ReplyPath lets the VIP be the NAT source on all interfaces.
 	l.must(edge.Do(func() error {
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
 		if err != nil {
@@ -83,6 +86,7 @@ func (l *eventLab) must(err error) {
 	}
 }
 
+// connect opens a connection from the client to a port of the VIP, and returns both ends.
 func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 	l.must(l.client.Do(func() (err error) {
 		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lanAddress(1), port))); err != nil {
@@ -157,7 +161,7 @@ func TestEveryKindOfCloseIsReported(t *testing.T) {
 	}
 }
 
-// A FIN turns the events off, and the reset must turn them on again.
+// After a connection's first FIN, the rules turn its events off, to suppress the intermediate states. A reset must turn them on again.
 func TestAResetOfAHalfClosedConnectionIsReported(t *testing.T) {
 	l := newEventLab(t)
 	client, pod := l.connect(80)

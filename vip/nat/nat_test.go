@@ -55,8 +55,8 @@ const (
 	withEmptyDSR // direct server return without any nodes
 )
 
-// serviceVariant returns four services: for IPv4 and IPv6, on one address and on the wildcard address. The wildcard services never
-// have a local process or direct server return.
+// serviceVariant returns four services with the given features: for IPv4 and IPv6, on one address and on the wildcard address. The wildcard
+// services never have a local process or direct server return.
 func serviceVariant(features int) map[forward.Key]*forward.Service {
 	all := map[forward.Key]*forward.Service{}
 	for _, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
@@ -81,7 +81,7 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 	}
 	if has(withSourceRanges) {
 		s.Restricted = true
-		s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+features%8)} // the prefix length varies between the variants
+		s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+features%8)} // gives different variants different ranges, from /8 to /15
 	}
 	backends := 2
 	if has(withManyBackends) {
@@ -132,6 +132,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 		}
 		const plain = 0
 		const stickyAndRestricted = withAffinity | withSourceRanges
+		// Each list is one series of variants.
 		for _, variants := range [][]int{
 			{plain, stickyAndRestricted | withManyBackends, stickyAndRestricted},
 			{withSourceRanges},
@@ -150,6 +151,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 			if !slices.Equal(changed, applyAndList(variants[len(variants)-1])) {
 				t.Errorf("%v differs from a fresh start", variants)
 			}
+			// Save the rules and load them again. They stay in the kernel for the next series.
 			shell(fmt.Sprintf("nft list ruleset >%s.nft; nft flush ruleset; nft -f %[1]s.nft", file))
 		}
 	})
@@ -163,6 +165,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
+		// Leave two addresses in the table for draining, as a previous process would.
 		shell("nft 'add table ip headgate_flows; add set ip headgate_flows kept { type ipv4_addr; elements = { 192.0.2.2 }; }; " +
 			"add map ip headgate_flows old_owner { type ipv4_addr : ipv4_addr; elements = { 192.0.2.3 : 10.0.0.1 }; }'")
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
@@ -171,6 +174,7 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 			return
 		}
 		defer r.Close()
+		// lanAddress(n) is 192.0.2.n.
 		n := &Network{Pooled: []netip.Addr{lanAddress(1), lanAddress(2), lanAddress(3)}, VIPs: []netip.Addr{lanAddress(4)}}
 		const plain = 0
 		for _, step := range []struct{ features, wantCount int }{{plain, 3}, {withLocalProcess, 4}, {plain, 4}} {
@@ -190,7 +194,8 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 		sysctls := forwardingSysctls{conf: "ipv6/conf/"}
 		links, err := net.Interfaces()
 		expectNoError(t, err)
-		// The scope says where headgate, and not the administrator, is responsible for forwarding. All stands for the global setting.
+		// The scope says for which sysctls headgate, and not the administrator, is responsible. Its field All stands for the global setting.
+		// neededScope computes the new scope from the previous one.
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))
@@ -202,6 +207,7 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 				t.Errorf("forwarding %s: want the global setting to stay under headgate's control", value)
 			}
 		}
+		// The administrator enables forwarding. Unlike headgate's own change, that also enables it on each interface.
 		expectNoError(t, setSysctl("ipv6/conf/all/forwarding", "1"))
 		if sysctls.neededScope(scope, links).All {
 			t.Error("forwarding is still restricted, although the administrator has enabled it")

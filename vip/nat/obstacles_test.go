@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// A conntrack table that is too small or nearly full must be reported, with the command that enlarges it. The sysctls are faked,
-// because the real size applies to the whole machine.
+// An obstacle is a host setting that harms forwarding, together with a fix. A conntrack table that is too small or nearly full must be
+// reported as one, with the command that enlarges the table. The sysctls are faked, because the real size applies to the whole machine.
 func TestASmallOrFullTableIsAnObstacle(t *testing.T) {
 	for _, c := range []struct{ capacity, used, wantFix string }{
-		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},       // too small
+		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},       // below the minimum of 262144, so use four times the minimum
 		{"1000000", "800000", "sysctl -w net.netfilter.nf_conntrack_max=2000000"}, // more than three quarters full, so double it
 		{"262144", "100000", ""},
 		{"", "", ""}, // the kernel module is not loaded

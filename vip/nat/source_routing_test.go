@@ -10,9 +10,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// A routing rule such as "from 203.0.113.0/24 lookup 100" would misroute forwarded requests from clients in that network, so headgate
-// adds jump rules that skip it. The jumps must not skip any other rule. "99 to 200" stands for a jump at priority 99 that continues at
-// 200. Rules run in ascending order of priority, and 32766 is the kernel's default rule for the table main.
+// A routing rule such as "from 203.0.113.0/24 lookup 100" would misroute forwarded requests from clients in that network. So headgate adds
+// a jump rule just before it, which skips it. A jump must not skip any other rule.
+//
+// Rules run in ascending order of priority, and 32766 is the kernel's default rule for the table main. In want, "99 to 200" stands for a
+// jump at priority 99 that continues at priority 200.
 func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 	const public, pods = "203.0.113.0/24", "10.244.0.0/16"
 	rule := func(priority int, from, to string) netlink.Rule {
@@ -30,6 +32,7 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 		"another between two": {
 			[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"},
 		},
+		// The rule at priority 90 also has a destination, so it is not skipped.
 		"a rule with a destination": {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
 		// A jump skips all rules of a priority. In the next two cases it would skip another rule too, so there must be no jump.
 		"a shared priority":          {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},

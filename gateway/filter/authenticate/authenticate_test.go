@@ -18,19 +18,20 @@ import (
 // worldWithSecrets returns a fake cluster with the Secrets that the tests reference, in the namespace "shop".
 func worldWithSecrets() *blocktest.World {
 	return &blocktest.World{Secrets: map[string]map[string]string{
-		"keys":  {"ann": "0123456789abcdef\n"},
-		"file":  {"auth": "ann:{PLAIN}x"},
-		"users": {"users": "# staff\nann:{PLAIN}x"},
-		"two":   {"a": "ann:{PLAIN}x", "b": "bob:{PLAIN}x"},
-		"map":   {"ann": "{PLAIN}x"},
-		"hook":  {"secret": "whsec_MDEyMzQ1Njc4OWFiY2RlZg==\n", "previous": "MDEyMzQ1Njc4OWFiY2RlRg"},
-		"other": {"token": "0123456789abcdef"},
+		"keys":  {"ann": "0123456789abcdef\n"},                                                        // an API key
+		"file":  {"auth": "ann:{PLAIN}x"},                                                             // an htpasswd file under the key "auth"
+		"users": {"users": "# staff\nann:{PLAIN}x"},                                                   // an htpasswd file under the key "users"
+		"two":   {"a": "ann:{PLAIN}x", "b": "bob:{PLAIN}x"},                                           // invalid: two htpasswd files
+		"map":   {"ann": "{PLAIN}x"},                                                                  // one key for each user
+		"hook":  {"secret": "whsec_MDEyMzQ1Njc4OWFiY2RlZg==\n", "previous": "MDEyMzQ1Njc4OWFiY2RlRg"}, // HMAC keys in base64
+		"other": {"token": "0123456789abcdef"},                                                        // has neither users nor the key "secret"
 		"text":  {"secret": "not base64!"},
 	}}
 }
 
-// TestPushedJSON checks the JSON that the proxy receives for each method. API keys and user lists are sent separately, under
-// names that contain a hash. SHARED stands for the name of the list of keys, and USERS for the hash of the list of users.
+// TestPushedJSON checks the JSON that the proxy receives for each method. API keys and user lists are sent separately, under names that
+// contain a hash. So the expected JSON has two placeholders: SHARED for the name of the list of keys, and USERS for the hash of the list of
+// users.
 func TestPushedJSON(t *testing.T) {
 	const users = `"users":"users-USERS","namespace":"shop"`
 	for methodYAML, want := range map[string]string{
@@ -48,7 +49,9 @@ func TestPushedJSON(t *testing.T) {
 	} {
 		w := worldWithSecrets()
 		got := w.Pushed(t, Kind(), "- "+methodYAML)
-		for name := range w.Shared { // the values that were sent separately
+		// Fill in the placeholders. w.Shared has the list that was sent separately, if any. A list of users has a line "NAME\tHASH" for each
+		// user.
+		for name := range w.Shared {
 			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
 		}
 		filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
@@ -100,14 +103,16 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 	}
 }
 
-// A route references the policies a to g, some of them twice, and only b and d authenticate. Every other policy inherits
-// the client's identity claims from the closest mention of b or d before its own first mention. So a inherits nothing, and g inherits
-// from the second mention of b.
+// A policy that does not authenticate inherits the client's identity claims from the closest authenticating policy before it.
+//
+// Here a route references the policies a to g, some of them twice, and only b and d authenticate. For the other policies, the first mention
+// counts. So a inherits nothing, c inherits from b, e and f inherit from d, and g inherits from the second mention of b.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	earlier := []model.Filter{filterOfPolicy("b")}
 	merged := filterOfPolicy("d").MergeAfter(earlier).(Filter) // one filter with the entries of b and d, in that order
 	env := worldWithSecrets().Env()
+	// Mentions lists the route's references to policies, in order.
 	env.Path = &claim.Path{
 		Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}},
 	}

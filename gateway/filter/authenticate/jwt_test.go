@@ -12,8 +12,10 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// pushedProvider returns the identity provider that the filter has pushed to the proxy as a shared value, and that value's name. World
-// is a fake cluster. Its method Pushed resolves a policy and returns the JSON for the proxy, which filtertest.ExpectPushedJSON compares.
+// A blocktest.World is a fake cluster. Its method Pushed resolves the YAML of a policy's block, and returns the JSON for the proxy. The
+// identity provider is not part of that JSON. It is pushed separately under a name, and the World records it in Shared.
+
+// pushedProvider returns the identity provider that has been pushed, and its name.
 func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
 	t.Helper()
 	for name, value := range w.Shared {
@@ -25,8 +27,8 @@ func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string
 	return provider.Provider{}, ""
 }
 
-// With keys from a Secret, nothing is fetched, and entries that are not keys are ignored. "Zm9v" is "foo" in base64.
-// The suffix ".hmac" marks an entry as an HMAC key, and the 11 repetitions make it long enough.
+// With keys from a Secret, nothing is fetched, and entries that are not keys are ignored. The suffix ".hmac" marks an entry as an HMAC key.
+// The key is "foo" repeated 11 times, to be long enough, and "foo" is "Zm9v" in base64.
 func TestJWTWithKeysFromASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
@@ -53,7 +55,8 @@ func TestJWTWithAProvider(t *testing.T) {
 		t.Errorf("the issuer's upstream is %q, want id.auth.svc:8080", got)
 	}
 
-	// The daemon has fetched keys earlier, but the latest fetch has failed. The fake World forbids connections to refused.test.
+	// The daemon has fetched keys earlier, but the latest fetch has failed. Origins lists further servers that the fetch needs, and the fake
+	// World forbids connections to the host refused.test.
 	w = &blocktest.World{Fetched: &snapshot.Provider{
 		Endpoints: snapshot.ProviderEndpoints{JWKS: "http://keys.auth.svc/a?b"},
 		Keys:      []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
@@ -109,6 +112,7 @@ func TestJWTFailsClosedWithUnusableKeysOrCA(t *testing.T) {
 		`ca: text`:        "its key ca.crt must hold the certificates",
 	} {
 		w := &blocktest.World{
+			// The entry of "unnamed" lacks a suffix such as ".hmac", so it is not a key.
 			Secrets:    map[string]map[string]string{"unnamed": {"key": strings.Repeat("a", 32)}, "short": {"a.hmac": "secret"}},
 			ConfigMaps: map[string]map[string]string{"text": {"ca.crt": "text"}},
 		}

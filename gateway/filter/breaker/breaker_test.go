@@ -7,9 +7,10 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for an empty block, which has all the defaults.
-// The block is the field spec.breaker of an EdgePolicy, which configures a circuit breaker. The test's policy is named shop/p.
+// The block spec.breaker of an EdgePolicy configures a circuit breaker. TestPushedJSON checks the JSON that the proxy receives for an empty
+// block, which gets all the defaults.
 func TestPushedJSON(t *testing.T) {
+	// A World fakes the cluster. Pushed reads the YAML as the block of a policy named shop/p, and returns the JSON for the proxy.
 	got := new(blocktest.World).Pushed(t, Kind(), `{}`)
 	filtertest.ExpectPushedJSON(t, got, `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
 }

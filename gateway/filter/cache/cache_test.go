@@ -31,6 +31,7 @@ func TestPushedJSON(t *testing.T) {
 	}
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestInvalidSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"{ttl: soon}":              "spec.cache.ttl: ",
@@ -45,8 +46,8 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 	}
 }
 
-// fitToRoute applies the cache filter to a route. It returns the resulting filter, the route's new profile (its nginx proxy settings),
-// and the reported problems.
+// fitToRoute calls Fit, which adapts the cache filter and a route to each other. It returns the resulting filter (nil if it was dropped),
+// the route's new profile (its nginx proxy settings), and the reported problems.
 func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filter, model.Profile, string) {
 	t.Helper()
 	w := new(blocktest.World)
@@ -60,8 +61,9 @@ func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filte
 	return f, route.Profile, blocktest.FormatProblems(w.Problems)
 }
 
-// nginx caches only buffered responses, so the filter turns buffering on. If the route was unbuffered, it gets no temporary files
-// (MaxTempFile: -1). A small buffer of 4 KiB is reset to the default, and a large one of 64 KiB is kept.
+// The table maps a route's profile before Fit to the profile after it. nginx caches only buffered responses, so the filter turns buffering
+// on. If the route was unbuffered, it gets no temporary files (MaxTempFile: -1). A small BufferSize of 4 KiB is reset to the default, and a
+// large one of 64 KiB is kept.
 func TestFitEnablesCachingAndBuffering(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}:                               {Cache: true, Buffering: true, MaxTempFile: -1},

@@ -8,10 +8,11 @@ import (
 )
 
 // These tests cover the block `limits` of an EdgePolicy, which is a YAML list of rate limits and quotas. The package blocktest parses such
-// a block as part of the policy shop/p. A limit counts by client IP unless `by` names an identity claim; "consumer" means the claim sub.
+// a block as part of the policy shop/p. A limit counts by client IP ("address"), unless `by` names a claim of the client's identity. `by:
+// consumer` is another name for `by: sub`.
 
-// TestPushedJSON checks the JSON that the proxy receives. The hashes in "counters" must never change, because quotas are stored
-// on disk under them.
+// TestPushedJSON checks the JSON that the proxy receives. "counters" is a limit's counter ID, a hash of what the limit counts. These hashes
+// must never change, because quotas are stored on disk under them.
 func TestPushedJSON(t *testing.T) {
 	pushed := new(blocktest.World).Pushed(t, Kind(),
 		`[{requests: 5, per: second}, {requests: 9, per: month, by: consumer, claims: {plan: [free]}, scope: group}]`)
@@ -21,21 +22,22 @@ func TestPushedJSON(t *testing.T) {
 			`"ipv6Prefix":64,"group":true}]}`)
 }
 
-// Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, whose last limit is compared.
-// The position, the number of requests and the order of claim values do not affect the ID. The period, `by` and the claims do.
+// Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, with whether its last limit keeps the ID of the
+// original limit. The position in the list, the number of requests, ipv6Prefix and the order of claim values do not affect the ID. The
+// period, `by` and the claims do.
 func TestWhichEditsKeepTheCounts(t *testing.T) {
 	lastCounterID := func(text string) string {
 		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List
 		return list[len(list)-1].CounterID
 	}
-	before := lastCounterID(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
+	originalID := lastCounterID(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
 	for text, want := range map[string]bool{
 		`[{requests: 1, per: hour}, {requests: 20, per: day, by: consumer, claims: {plan: [b, a]}, ipv6Prefix: 48}]`: true,
 		`[{requests: 9, per: month, by: sub, claims: {plan: [a, b]}}]`:                                               false,
 		`[{requests: 9, per: day, by: org, claims: {plan: [a, b]}}]`:                                                 false,
 		`[{requests: 9, per: day, by: sub, claims: {plan: [a]}}]`:                                                    false,
 	} {
-		if kept := lastCounterID(text) == before; kept != want {
+		if kept := lastCounterID(text) == originalID; kept != want {
 			t.Errorf("%s keeps the counts: %t", text, kept)
 		}
 	}

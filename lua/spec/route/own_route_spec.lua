@@ -7,8 +7,9 @@ describe("a URL that leads to the gateway", function()
         return { steps = { client_certificate = { authority = authority, subjects = {} } } }
     end
 
-    -- Resolve a call to auth.test that matches `route`, for a client that the CA "ours" has verified. `host` is the matched hostname,
-    -- where "" is the catch-all. Return the upstream, or nil if there is no shortcut, and the possibly rewritten call.
+    -- Resolve a call to auth.test that matches `route`. The call is made for a client whose certificate the CA "ours" has verified.
+    -- `host` is the name of the virtual host that matches, by default auth.test; "" is the catch-all host. `target` is the call's path
+    -- and query. Return the upstream, or nil if there is no shortcut, and the possibly rewritten call.
     local function resolve_call(route, host, target)
         local function identity(text) return text end
         -- The client's own request. Its client IP is in no allow-list.
@@ -34,7 +35,8 @@ describe("a URL that leads to the gateway", function()
         -- The route rewrites the path to /v1/$1, sets the Host header, and uses the connection pool for HTTPS.
         assert.same({ "server", { target = "/v1/x?a=1", host = "auth.test.inner", tls = true } },
             { resolve_call({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
-        -- It is safe to skip a check that the client has already passed, and filters that are marked as skippable.
+        -- It is safe to skip a check that the client has already passed. It is also safe to skip the filters inspection and error_pages,
+        -- which are marked as skippable. The extra parentheses keep only the first result of resolve_call.
         assert.equal("server", (resolve_call(route_with_client_ca("ours"))))
         assert.equal("server", (resolve_call({ steps = { inspection = {}, error_pages = {} } })))
     end)
@@ -46,12 +48,12 @@ describe("a URL that leads to the gateway", function()
             { pool = "headgate_https_1" }, -- Its backend needs its own TLS settings.
             { steps = { auth = {} } }, -- It requires authentication itself.
             { steps = { unknown = {} } }, -- An unknown filter might be a check.
-            route_with_client_ca("theirs"),
+            route_with_client_ca("theirs"), -- It requires a client certificate from another CA.
             { steps = { error_pages = { missing = true } } }, -- Its Service is missing, and a default backend might respond with 200.
         }) do
             assert.is_nil((resolve_call(route)))
         end
-        assert.is_nil((resolve_call({}, "")))
-        assert.is_nil((resolve_call({}, nil, "/auth/%2e/../open")))
+        assert.is_nil((resolve_call({}, ""))) -- the catch-all host
+        assert.is_nil((resolve_call({}, nil, "/auth/%2e/../open"))) -- dot segments
     end)
 end)

@@ -23,8 +23,8 @@ describe("regex_cache", function()
 
     it("evicts nothing as long as no new pattern is added", function()
         local first = get("a", "i")
-        assert.are_not.equal(first, get("a", ""))
-        now = 1e9
+        assert.are_not.equal(first, get("a", "")) -- other options give another entry
+        now = 1e9 -- much later
         assert.equal(first, get("a", "i"))
     end)
 

@@ -5,7 +5,8 @@ local reserved = require "headgate.route.protection.reserved"
 describe("the reserved host", function()
     local RESERVED = { host = "edge.test", namespace = "admins" }
 
-    -- Report whether a matching route may serve the hostname. The route's namespace comes from its metrics label or from its source.
+    -- Report whether a matching route may serve the hostname `name`. The guard reads the route's namespace from its metrics label, or
+    -- from its field `source`, which only routes for `headgate explain` have.
     local function is_served(name, route)
         local router = { match = function() return route end }
         local function get_nginx_variable() return name end -- supplies the request's hostname
@@ -16,6 +17,7 @@ describe("the reserved host", function()
     it("has only the routes of its namespace", function()
         for namespace, served in pairs({ admins = true, tenant = false }) do
             local source = { "HTTPRoute", namespace, "all", "web", "80" } -- kind, namespace, name, Service and port
+            -- The route belongs to the wildcard host *.test, so it matches both the reserved hostname and shop.test.
             assert.equal(served, is_served("edge.test", { label = label("*.test", source) }))
             assert.equal(served, is_served("edge.test", { source = source }))
             assert.is_true(is_served("shop.test", { label = label("*.test", source) }))

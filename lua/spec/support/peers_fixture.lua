@@ -6,7 +6,7 @@ local peers = require "headgate.upstream.peers"
 
 local _M = {}
 
---- Create a fake clock. Tests advance the monotonic time by setting clock.at.
+--- Create a fake clock that starts at `at` seconds. Tests advance the monotonic time by setting clock.at.
 -- The wall clock is clock.at + clock.jumped, so setting `jumped` simulates a step of the wall clock.
 function _M.clock(at)
     local clock = { at = at or 1000, jumped = 0 }
@@ -16,8 +16,8 @@ end
 
 --- Create a fake shared dict. As in nginx, TTLs follow the wall clock. Set its field `full` to simulate a lack of memory.
 function _M.dict(clock)
-    local dict = fixture.dict()
-    local expires_at, flags = {}, {} -- by key
+    local dict = fixture.dict() -- a plain fake without TTLs; only its table `values` is used here
+    local expires_at, flags = {}, {} -- by key; flags has the user flags that nginx stores with a value
     local function wall_time()
         return clock.at + clock.jumped
     end
@@ -98,7 +98,8 @@ function _M.proxy()
     }
 end
 
---- A fake of ngx.semaphore. wait() first calls proxy.on_wait. If nothing has been posted by then, it advances the clock and times out.
+--- Return a fake of ngx.semaphore. wait() first calls proxy.on_wait, which a test can set to act while a request waits.
+-- If nothing has been posted by then, wait() advances the clock and times out.
 local function semaphores(proxy)
     return {
         new = function()
@@ -120,13 +121,13 @@ local function semaphores(proxy)
     }
 end
 
---- Simulate the start of a worker. Return its endpoint registry (upstream/peers.lua), with the extra field pid.
+--- Simulate the start of a worker. Return its registry of endpoints (see upstream/peers.lua), with the extra field `pid`.
 -- @tparam table proxy the result of proxy()
 -- @tparam table|nil options
 --   pid            the worker's process ID; by default 101, 102 and so on
 --   alive          function(pid) reports whether another worker is still running; by default, all are
---   get            reads an nginx variable; see reader()
---   lacks_ports    detects that the source ports are exhausted
+--   get            function(name) reads an nginx variable; see reader()
+--   lacks_ports    a function that reports whether the host has run out of source ports
 --   client_closed  reports whether the current client has disconnected
 function _M.worker(proxy, options)
     options = options or {}
@@ -134,7 +135,7 @@ function _M.worker(proxy, options)
     local pid = options.pid or 100 + proxy.workers
     local counters = assert(shared_counters.open({
         dict = proxy.dict, lossless_dict = proxy.lossless_dict, now = proxy.clock.now,
-        random = function() return 1 end,
+        random = function() return 1 end, -- replaces math.random(n), whose smallest result is 1
     }))
     -- Each worker counts in its own slot of shared memory. Taking a slot also clears the slots of dead workers.
     counters:claim(pid, options.alive or function() return true end)

@@ -2,12 +2,14 @@ local failure_report = require "headgate.telemetry.failure_report"
 local fixture = require "spec.support.fixture"
 local reasons = require "headgate.telemetry.reason"
 
---- Call add_failures(add), where add(status, reason) records one failed request with the given nginx variables.
--- Return the groups that the daemon would receive, one for each route and reason. A group has the number of its failures in `count`, and
--- the details of a few of them in `samples`.
+--- Create a failure report, let the test add failed requests to it, and return what the daemon would receive.
+-- @tparam table variables the nginx variables of the current request
+-- @tparam function add_failures is called with a function add(status, reason), which records one failed request
+-- @treturn table one group for each route and reason. A group has the number of its failures in `count`, and the details of a few of
+--   them in `samples`.
 local function reported_groups(variables, add_failures)
     local groups = {}
-    -- This replaces the shared dict's method by which the report queues its JSON lines for the daemon.
+    -- The report queues its JSON lines for the daemon with the shared dict's method rpush. This fake decodes them instead.
     local function rpush(_, _, lines)
         for line in lines:gmatch("[^\n]+") do
             groups[#groups + 1] = fixture.decode(line)
@@ -18,7 +20,7 @@ local function reported_groups(variables, add_failures)
         dict = { rpush = rpush }, encode = fixture.encode, now = os.time,
         get = function(name) return variables[name] end,
         label = function() return variables.route end, -- identifies the route of the current request
-        exiting = function() return false end,
+        exiting = function() return false end, -- reports whether the worker is shutting down
     })
     add_failures(report.add)
     report.flush()
@@ -57,12 +59,13 @@ describe("the report of failures", function()
             end
         end
         assert.equal(1001, total)
-        assert.equal(202, #groups) -- the limit of 200, one overflow group, and the 503
+        assert.equal(202, #groups) -- 200 groups of 404s (the limit), one group for all other 404s, and the group of the 503
     end)
 end)
 
 describe("an error response", function()
     it("cannot be sent without a known reason", function()
+        -- set_if_error takes ngx, the status and the reason.
         assert.has_error(function() reasons.set_if_error({ var = {} }, 503) end)
         assert.has_error(function() reasons.set_if_error({ var = {} }, 503, "typo") end)
     end)

@@ -1,14 +1,18 @@
--- Tests the writer of the request line and headers (the "head") for requests that the proxy itself sends.
+-- Tests the writer of the request line and headers (the "head") for requests that the proxy itself sends. It has four functions:
+--   begin(method, target, host)  starts a head
+--   pass_on(dropped, headers)    copies the client's headers, except those in the set `dropped`
+--   add(name, value)             adds a header of the proxy's own
+--   finish()                     returns the head as a list of strings
 local buffer = require "string.buffer"
 local fixture = require "spec.support.fixture"
 local head = require "headgate.upstream.call_head"
 
 describe("the head of a request", function()
-    -- The client's headers that must not be passed on: the standard set, and X-Own.
+    -- The client's headers that must not be passed on: the standard set, which includes Content-Length, and X-Own.
     local DROPPED = head.names(head.NOT_PASSED, { ["x-own"] = true })
 
-    -- Return the head as one string. The writer must produce short pieces: LuaJIT hashes only parts of a long string, so similar long
-    -- strings would collide.
+    -- Return the head as one string, and check that its pieces are short. LuaJIT interns all strings, but hashes only parts of a long
+    -- one. So many similar long strings would collide in its hash table.
     local function finish()
         local pieces = head.finish()
         for _, piece in ipairs(pieces) do
@@ -24,6 +28,7 @@ describe("the head of a request", function()
             { "Cookie", "b=2" },
         }))
         head.add("X-Own", "a\r\nB: c")
+        -- The target gets a leading slash. Its space, and the line break in the added header, are percent-encoded.
         assert.equal("GET /?a%20b HTTP/1.1\r\nHost: a.test\r\ncOOkie: a=1\r\nX-Owl: \r\n"
             .. "Cookie: b=2\r\nX-Own: a%0D%0AB: c\r\n", finish())
     end)
@@ -52,10 +57,11 @@ describe("the head of a request", function()
             end
             return text
         end
+        -- The writer accepts both strings and string buffers.
         local function string_or_buffer(text)
             return random(2) == 1 and text or buffer.new():put(text)
         end
-        -- Percent-encode the characters that match the pattern `class`. In a Lua pattern, %z is the NUL byte.
+        -- Percent-encode the characters that match the Lua pattern `class`. In the patterns below, %z is the NUL byte.
         local function encoded(text, class)
             return (text:gsub(class, function(c) return ("%%%02X"):format(c:byte()) end))
         end

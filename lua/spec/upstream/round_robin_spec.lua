@@ -1,11 +1,16 @@
 local crowd = require "spec.support.crowd"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
 
--- peers({"a", {"b", 2}}) builds endpoints from addresses or {address, weight} pairs.
--- picks(balancer, n, ctx) returns the addresses of the next n picks as a string.
--- ctx describes a request: ctx.tried is the set of peers that it has already tried.
--- crowd.counts(balancer, n) returns how often each address is chosen in n picks, and crowd.random() is a seeded math.random.
--- round_robin.new(peers, previous, options) takes the balancer that it replaces, or nil, in order to continue its sequence.
+-- These are the helpers of the tests. "Peer" means an endpoint.
+--   peers({"a", {"b", 2}})     builds peers from addresses or {address, weight} pairs
+--   picks(balancer, n, ctx)    returns the addresses of the next n picks as a string; ctx.tried is the set of addresses that the
+--                              request has already tried
+--   crowd.counts(balancer, n)  returns how often each address is chosen in n picks
+--   crowd.pods(n)              builds n peers with the weight 1
+--   crowd.random()             returns a seeded math.random
+--
+-- round_robin.new(peers, previous, options) creates a balancer. `previous` is the balancer that it replaces, or nil. The new balancer
+-- continues the sequence of the previous one.
 local peers, picks = crowd.peers, crowd.picks
 
 -- Options with a fixed "random" function, so that the balancer starts at the first peer.
@@ -19,23 +24,24 @@ describe("round robin", function()
     end)
 
     it("starts at a random peer", function()
-        local third = { random = function() return 3 end }
+        local third = { random = function() return 3 end } -- the "random" choice is the third peer
         local balancer = round_robin.new(peers({ "a", "b", "c" }), nil, third)
         assert.equal("c a b", picks(balancer, 3))
     end)
 
+    -- "Smooth" means that the picks of a heavy peer are interleaved with the others, instead of coming in one run.
     it("is smooth with weights, as nginx", function()
         local balancer = round_robin.new(peers({ { "a", 5 }, { "b", 1 }, { "c", 1 } }), nil, START_AT_FIRST)
         assert.equal("a a b a c a a", picks(balancer, 7))
     end)
 
     it("skips tried peers, and skips blocked peers unless ctx.any is set", function()
-        for _, weight in ipairs({ 1, 2 }) do
+        for _, weight in ipairs({ 1, 2 }) do -- once with equal weights, and once with unequal weights
             local list = peers({ { "a", weight }, { "b" } })
             local balancer = round_robin.new(list, nil, START_AT_FIRST)
             assert.equal("b b", picks(balancer, 2, { tried = { a = true } }))
             assert.is_nil(balancer:pick({ tried = { a = true, b = true } }))
-            list[2].blocked = true
+            list[2].blocked = true -- b is out of use, for example after failures
             assert.equal("a a", picks(balancer, 2))
             assert.is_nil(balancer:pick({ tried = { a = true } }))
             assert.equal("b", picks(balancer, 1, { tried = { a = true }, any = true }))
@@ -96,6 +102,7 @@ describe("round robin", function()
             local expected = rounds * list[i].weight
             assert.is_true(math.abs(count[list[i].address] / expected - 1) < 0.1, "want a deviation below 10%")
         end
+        -- Replacing a balancer of this size must work, too.
         balancer = round_robin.new(list, balancer, { random = crowd.random() })
         assert.is_table(balancer:pick({}))
     end)
@@ -119,6 +126,7 @@ describe("round robin", function()
             local balancer
             local count = { ["10"] = 0, ["30"] = 0 } -- the permanent peers
             for _ = 1, 50 do
+                -- The peers "20" and "40" are each present half of the time.
                 local list = { "10" }
                 if random(2) == 1 then list[#list + 1] = "20" end
                 list[#list + 1] = "30"

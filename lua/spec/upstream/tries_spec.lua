@@ -34,7 +34,7 @@ local function outcome(method, bytes_sent)
     handler.begin(policy)
     handler.balance(upstream)
     local status = handler.retry()
-    if policy.retries == 0 then -- the one retry has been used
+    if policy.retries == 0 then -- retry() counts this field down when it retries
         return "retried"
     end
     return status

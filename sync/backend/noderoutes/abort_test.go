@@ -22,10 +22,10 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	stuck4, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	stuck6, _ := l.connect(l.edge, l.node, "fd00:244:0:1::5")
 	idle, _ := l.connect(l.edge, l.node, "10.244.1.5")
-	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11")
+	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11") // this address will not be listed as unreachable
 	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
 	ofOtherUser, _ := l.connect(l.edge, l.node, "10.244.1.5")
-	// Give this socket to a user other than the proxy's.
+	// The lab treats root as the proxy's user. Give this one socket to another user.
 	const otherUID, otherGID = 4711, 4711
 	raw, err := ofOtherUser.(*net.TCPConn).SyscallConn()
 	l.must(err)
@@ -47,7 +47,7 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 			t.Errorf("to %s: %v", c.RemoteAddr(), err)
 		}
 	}
-	l.stopReconciler()
+	l.stopReconciler() // waits until the reconciler has finished, so that no abort comes after the checks below
 	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": ofOtherUser} {
 		if _, err := c.Write([]byte("more")); err != nil {
 			t.Errorf("%s connection: %v", name, err)

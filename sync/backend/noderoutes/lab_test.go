@@ -40,7 +40,7 @@ type lab struct {
 	dir                 string
 	reconciler          *Reconciler
 	client              *Client
-	lowerPriorityReason atomic.Value // the latest reason for making this host a less preferred owner of virtual IPs
+	lowerPriorityReason atomic.Value // a string: why the Reconciler last asked to lower this host's priority for owning virtual IPs
 
 	stopReconciler, stopClient func()
 }
@@ -102,16 +102,17 @@ func (l *lab) startReconciler() {
 		reconciler, err = New(Config{
 			File:  l.path("routes"),
 			Log:   l.log(),
-			Yield: func() {}, // the tests need no pauses during long-running work
+			Yield: func() {}, // in production, Yield lets other work run during a long task; the tests do not need that
 			// No route may cover a virtual IP or the address of another edge host.
 			VIPs:           []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")},
 			OtherEdgeHosts: func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
-			IsProxy:        func(uid int) bool { return uid == 0 }, // root's connections count as the proxy's, and may be aborted
+			IsProxy:        func(uid int) bool { return uid == 0 }, // the Reconciler may abort only the proxy's connections; here these are root's
 			LowerPriority:  func(_ context.Context, why string) { l.lowerPriorityReason.Store(why) },
 		})
 		return err
 	}))
-	// Use a new lock file each time, because a child process that a parallel test has just forked may still hold the old lock.
+	// socket.Open takes a lock file along with the socket. Use a new lock file for each start, because a child process that a parallel test
+	// has just forked may still hold the lock of the previous start.
 	s, err := socket.Open(l.Context(), l.socketPath(), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.reconciler = reconciler
@@ -180,6 +181,7 @@ func (l *lab) setRoutes(routes ...reach.Route) map[netip.Prefix]reach.RouteState
 	var states map[netip.Prefix]reach.RouteState
 	l.waitFor("an outcome for each route", func() bool {
 		states = l.client.Observed().Routes
+		// A state names the route that it is about, so the state of an earlier route to the same network does not count.
 		isUnreported := func(r reach.Route) bool { return states[r.To].Route != r }
 		return len(states) == len(routes) && !slices.ContainsFunc(routes, isUnreported)
 	})
@@ -195,10 +197,10 @@ func (l *lab) install(routes ...reach.Route) {
 
 func (l *lab) assertReportedInstalled(routes ...reach.Route) {
 	l.Helper()
-	o := l.client.Observed()
+	observed := l.client.Observed()
 	for _, r := range routes {
-		if !o.Installed(r) {
-			l.Fatalf("%v is not installed: %v", r, o.Routes[r.To])
+		if !observed.Installed(r) {
+			l.Fatalf("%v is not installed: %v", r, observed.Routes[r.To])
 		}
 	}
 }

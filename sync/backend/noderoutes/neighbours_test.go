@@ -26,12 +26,12 @@ func TestNodeDiesAndReturns(t *testing.T) {
 		began := time.Now()
 		l.waitFor("the verdict "+string(want), func() bool {
 			n := l.client.Observed().Neighbours
-			return n[v4] == want && n[v6] == want && len(n) <= 2
+			return n[v4] == want && n[v6] == want && len(n) <= 2 // no third address may have a verdict
 		})
 		t.Logf("%q after %s", want, time.Since(began))
 	}
 	awaitVerdict(reach.NeighbourAlive)
-	l.lan.Cut(t, l.node, "eth0")
+	l.lan.Cut(t, l.node, "eth0") // the node loses its connection to the LAN, until Heal
 	awaitVerdict(reach.NeighbourDead)
 	l.lan.Heal(t, l.node, "eth0")
 	awaitVerdict(reach.NeighbourAlive)
@@ -44,15 +44,18 @@ func TestNodeDiesAndReturns(t *testing.T) {
 }
 
 func TestLivenessFromNeighbourStates(t *testing.T) {
-	// States of the kernel's neighbour entry, by letter. '-' is no entry, and 'r' is reachable but not confirmed recently.
+	// The test writes the kernel's neighbour entry of a node as one character. '-' means that there is no entry. 'R' is reachable and freshly
+	// confirmed. 'r' is reachable too, but its last confirmation is so old (Confirmed is an age) that a probe is due.
 	entries := map[rune]netlink.Neigh{
 		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: freshCentiseconds}, 'S': {State: unix.NUD_STALE},
 		'P': {State: unix.NUD_PROBE}, 'F': {State: unix.NUD_FAILED}, 'I': {State: unix.NUD_INCOMPLETE},
 	}
 	verdictLetters := map[reach.Neighbour]string{reach.NeighbourAlive: "a", reach.NeighbourDead: "d", reach.NeighbourUnknown: "?"}
-	// Each letter of states is one periodic check. want has the verdict after each check: a (alive), d (dead) or ? (unknown).
-	// A node is dead if its entry is missing, failed or incomplete after seven checks without a reply. For example, in "rPPPPPPI", the
-	// first check starts a probe, six checks find the kernel still probing, and the eighth declares the node dead.
+	// Each character of states is the entry that one periodic check finds. want has the verdict after each check: a (alive), d (dead) or ?
+	// (unknown).
+	//
+	// A node is dead if its entry is missing, failed or incomplete after seven checks without a reply. For example, in "rPPPPPPI", the first
+	// check starts a probe, six checks find the kernel still probing, and the eighth declares the node dead.
 	for _, c := range []struct{ name, states, want string }{
 		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
 		{"dies under traffic", "rPPPPPPI", "aaaaaaad"},
@@ -63,11 +66,11 @@ func TestLivenessFromNeighbourStates(t *testing.T) {
 		{"a stale entry proves nothing", "SPPPPPPFSR", "???????dda"},
 		{"the kernel is configured to probe for longer", "rPPPPPPPPPPR", "aaaaaaaaaaaa"},
 	} {
-		var n nodeLiveness
+		var node nodeLiveness
 		got := ""
 		for _, letter := range c.states {
-			n, _ = n.advance(entries[letter])
-			got += verdictLetters[n.verdict]
+			node, _ = node.advance(entries[letter]) // the second result is the probe to send, if any
+			got += verdictLetters[node.verdict]
 		}
 		if got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)

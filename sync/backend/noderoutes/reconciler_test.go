@@ -22,8 +22,8 @@ import (
 // route(destination, nextHop) describes a route. l.install(routes...) requests exactly these routes and waits until they are installed, so
 // l.install() removes all routes. l.setRoutes also tolerates failures, and returns the state of each route.
 
-// podRoutesTable is the output of `ip route` for the IPv4 and IPv6 routes to the test node's pods. In these tests, "proto 171" marks
-// headgate's routes, and 4096 is their metric.
+// podRoutesTable is the output of `ip route` for podRoutes(), the IPv4 and IPv6 routes to the test node's pods. 4096 is the metric of
+// headgate's routes. They also have the protocol number 171, by which the tests select them.
 const podRoutesTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
 	"fd00:244:0:1::/64 via fd00:50::11 dev eth0 src fd00:50::2 metric 4096 pref medium"
 
@@ -41,7 +41,7 @@ func (l *lab) countRouteChanges(do func()) int {
 		if u.Protocol == 99 {
 			break
 		}
-		if u.Protocol == hostnet.Protocol {
+		if u.Protocol == hostnet.Protocol { // 171
 			count++
 		}
 	}
@@ -67,8 +67,8 @@ func TestAddReplaceRemove(t *testing.T) {
 	l.awaitTable("")
 }
 
-// Routes of other programs, here all via the next hop 99, must never be changed. That includes a route with headgate's metric, and a route
-// with headgate's protocol number in another routing table.
+// Routes of other programs, here all via the next hop 10.50.0.99 or fd00:50::99, must never be changed. That includes a route with
+// headgate's metric, and a route with headgate's protocol number in another routing table.
 func TestForeignRoutesStay(t *testing.T) {
 	l := startLab(t)
 	const show = "ip route show proto static; ip -6 route show proto static; ip route show table 7"
@@ -83,6 +83,7 @@ func TestForeignRoutesStay(t *testing.T) {
 		t.Errorf("beside a route with our metric: %q", got)
 	}
 	l.assertReportedInstalled(podRoutes()...)
+	// The foreign routes to the pods have a lower metric than headgate's, so the kernel must still choose them.
 	if got := l.runOnEdge("ip route get 10.244.1.5; ip route get fd00:244:0:1::5"); strings.Count(got, "99 dev") != 2 {
 		t.Errorf("the foreign routes do not win: %s", got)
 	}
@@ -92,7 +93,8 @@ func TestForeignRoutesStay(t *testing.T) {
 	}
 }
 
-// An earlier process has left routes and a VXLAN device behind. The names of headgate's devices start with "hgvx".
+// An earlier process has left routes and a VXLAN device behind. The names of headgate's devices start with "hgvx", so flannel.9 belongs to
+// another program.
 func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 	l := newLab(t)
 	l.runOnEdge(
@@ -102,7 +104,8 @@ func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
 	l.startReconciler()
 	l.startClient()
-	l.assertReportedInstalled(route("10.244.9.0/24", "10.50.0.19")) // a complete route stays until the daemon sends the desired routes
+	// A leftover route with headgate's metric and a source address is adopted. It stays until the daemon sends the desired routes.
+	l.assertReportedInstalled(route("10.244.9.0/24", "10.50.0.19"))
 	l.install(podRoutes()...)
 	l.awaitTable(podRoutesTable)
 	if links := l.runOnEdge("ip link"); strings.Contains(links, "hgvx") || !strings.Contains(links, "flannel.9") {
@@ -113,7 +116,7 @@ func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 func TestDamagedRoutesAreRepaired(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
-	const add6 = "ip address add fd00:50::2/64 dev eth0 nodad"
+	const add6 = "ip address add fd00:50::2/64 dev eth0 nodad" // restores the IPv6 address, which the last two commands remove
 	for _, damage := range []string{
 		"ip route del 10.244.1.0/24; ip route del fd00:244:0:1::/64",
 		"ip route replace 10.244.1.0/24 via 10.50.0.77 proto 171 metric 4096",
@@ -128,6 +131,7 @@ func TestDamagedRoutesAreRepaired(t *testing.T) {
 	l.waitFor("the reason", func() bool { return l.client.Observed().Routes[podRoutes()[0].To].Error == "eth0 is down" })
 }
 
+// Restarts of the Reconciler and of the Client must not rewrite any of 1,000 installed routes.
 func TestThousandRoutesWithoutChurn(t *testing.T) {
 	l := startLab(t)
 	var routes []reach.Route
@@ -152,6 +156,7 @@ func TestThousandRoutesWithoutChurn(t *testing.T) {
 	}
 }
 
+// After a reboot, the Reconciler must install the routes from its state file, even if no daemon runs and the network comes up late.
 func TestRebootWithoutDaemon(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
@@ -188,14 +193,15 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l.must(err)
 }
 
-// The client must resend its desired state after the reconciler restarts. The routes cannot show that, because they are stored.
-// So the test uses LowerPriorityReason, a request that other hosts should own the virtual IP addresses. That request is not stored, and
-// expires without the client.
+// The client must resend its desired state after the reconciler restarts. The routes cannot show that, because the reconciler has them in
+// its state file. So the test uses LowerPriorityReason, a request that other hosts should own the virtual IP addresses. That request is not
+// stored, and expires without the client.
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
 	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
-	// lowered overwrites the reason that it has seen, so it succeeds again only after a new request.
+	// The lab stores each reason that the reconciler passes on. lowered replaces the stored reason with "seen", so it is true again only after
+	// the reconciler has passed on the reason once more.
 	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
 	l.waitFor("the lower priority", lowered)
 	l.stopReconciler()
@@ -211,6 +217,7 @@ func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l.waitFor("the request lapses without a daemon", func() bool {
 		l.reconciler.mu.Lock()
 		defer l.reconciler.mu.Unlock()
+		// Pretend that the client has been silent for longer than its request stays valid.
 		l.reconciler.lastContact = time.Now().Add(-2 * desiredStateTTL)
 		return l.lowerPriorityReason.Load() == ""
 	})

@@ -12,7 +12,8 @@ import (
 // edge host and a Kubernetes node with pod addresses. A reconciler manages the edge host's routes, on the requests of a client.
 // l.setRoutes requests exactly the given routes and returns their states. l.install also requires that they all get installed.
 
-// vxlanRoute returns a route to the pod network to, through the node at via. mac is the address of that node's VXLAN device.
+// vxlanRoute returns a route to the pod network `to`, through the node at `via`. mac is the address of that node's VXLAN device. The VNI
+// and the port are flannel's defaults.
 func vxlanRoute(to, via, mac string) reach.Route {
 	r := route(to, via)
 	r.Tunnel = reach.Tunnel{VNI: 1, Port: 8472, MAC: mac}
@@ -28,6 +29,7 @@ func (l *lab) moveNodeBehindRouter() []reach.Route {
 	far.Join(l, l.node, "eth1", prefix("10.51.0.11/24"), prefix("fd00:51::11/64"))
 	router.Sysctl(l, "net/ipv4/ip_forward", "1")
 	router.Sysctl(l, "net/ipv6/conf/all/forwarding", "1")
+	// Turn reverse path filtering off, because requests travel through the tunnel and replies do not.
 	for _, n := range []*netns.Namespace{router, l.node, l.edge} {
 		l.runIn(n, "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$f; done")
 	}
@@ -47,7 +49,8 @@ var ipv4DeviceName = tunnelID{vni: 1, port: 8472, ipv6: false}.name()
 func TestTunnel(t *testing.T) {
 	l := startLab(t)
 	routes := l.moveNodeBehindRouter()
-	// Start with a wrong node address and a wrong MAC address. The correct routes must replace their entries.
+	// Start with a wrong node address and a wrong MAC address, which both end in 77. The correct routes must replace the entries that the
+	// wrong ones have made in the kernel's forwarding and neighbour tables.
 	l.install(vxlanRoute("10.244.1.0/24", "10.51.0.77", "02:00:00:00:00:04"),
 		vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:77"))
 	l.install(routes...)
@@ -66,6 +69,7 @@ func TestTunnel(t *testing.T) {
 		l.awaitTable(table)
 		l.assertPodsReachable()
 	}
+	// A restart must keep the routes, and must not write them again.
 	l.stopClient()
 	l.stopReconciler()
 	l.startClient()
@@ -78,6 +82,7 @@ func TestTunnel(t *testing.T) {
 		t.Errorf("%d writes after a restart, want none", writes)
 	}
 	l.stopReconciler()
+	// Remove deletes all of headgate's routes and devices.
 	l.must(l.edge.Do(func() error {
 		_, err := Remove()
 		return err
@@ -107,7 +112,7 @@ func TestInvalidTunnelDoesNotAffectOtherRoutes(t *testing.T) {
 	good := l.moveNodeBehindRouter()
 	l.install(good...)
 	l.runOnEdge("ip link add theirs type vxlan id 9 dstport 8472") // another program's device occupies VNI 9
-	// Each invalid tunnel maps to a part of its expected error. The first one reuses the MAC address of another node.
+	// Each invalid tunnel maps to a part of its expected error. The first one reuses the MAC address (flannel's VtepMAC) of another node.
 	for tunnel, want := range map[reach.Tunnel]string{
 		good[0].Tunnel: "has the same VtepMAC",
 		{VNI: 1, Port: 8472, MAC: "00:00:00:00:00:00"}:       "not a unicast",

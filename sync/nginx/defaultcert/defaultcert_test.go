@@ -122,19 +122,19 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 			if want := testTime().AddDate(10, 0, 0); !files.NotAfter.Equal(want) {
 				t.Errorf("the new certificate expires at %v, want %v", files.NotAfter, want)
 			}
-			var last []byte
+			var lastContent []byte
 			for _, name := range c.wantRenamed {
 				path := filepath.Join(dir, name+".refused")
 				if files.SetAsideErr == nil || !strings.Contains(files.SetAsideErr.Error(), path) {
-					t.Errorf("refused %v does not name %s", files.SetAsideErr, path)
+					t.Errorf("SetAsideErr is %v, want it to name %s", files.SetAsideErr, path)
 				}
 				if _, err := os.Stat(path); err != nil {
 					t.Error(err)
 				}
-				last, _ = os.ReadFile(path)
+				lastContent, _ = os.ReadFile(path)
 			}
-			if !strings.HasPrefix(string(last), c.wantPrefix) {
-				t.Errorf("set aside: %.40q, want %q", last, c.wantPrefix)
+			if !strings.HasPrefix(string(lastContent), c.wantPrefix) {
+				t.Errorf("the last renamed file has %.40q, want it to begin with %q", lastContent, c.wantPrefix)
 			}
 			if again, _ := mustEnsure(t, dir, testTime()); again.SetAsideErr != nil {
 				t.Errorf("the new pair is refused: %v", again.SetAsideErr)

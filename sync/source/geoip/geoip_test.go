@@ -101,7 +101,7 @@ func TestTheLastGoodTableStays(t *testing.T) {
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	// Run calls stop as soon as the table is ready, which ends Run.
+	// Run calls its second argument when the table becomes ready. Here that cancels the context, which ends Run.
 	running.Go(func() { updater.Run(ctx, stop) })
 	write(mmdb.Database(t, mmdb.Nested, map[string]string{"192.0.2.0/24": "DE"}))
 	running.Wait()

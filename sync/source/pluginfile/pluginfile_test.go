@@ -43,8 +43,8 @@ func TestParseRejectsInvalidPlugins(t *testing.T) {
 	}
 }
 
-// A plugin is Finite if it has no loops, gotos or functions other than its hooks, and then runs without an execution budget. Keywords
-// inside strings and comments must not count.
+// Parse sets Finite if a plugin certainly ends: it has no loops, no gotos, and no functions other than its hooks, which could recurse. Such
+// a plugin runs without an execution budget. Keywords inside strings and comments must not count.
 func TestFiniteDetectsLoopsAndRecursion(t *testing.T) {
 	const byteOrderMark = "\xef\xbb\xbf"
 	for source, want := range map[string]bool{

@@ -17,14 +17,16 @@ import (
 	"headgate/gateway/forward"
 )
 
-// The daemon's Client sends the desired state to the Server in the VIP process, which manages the virtual IP addresses and programs the
-// kernel. A message has one JSON "line" for each address or service, and ends with {"end":true}. diffLines returns the lines that turn one
-// state into another, so it returns nil for equal states. Yield lets the real process pause during long work, and does nothing here.
+// The daemon's Client sends the desired TCP and UDP services to the Server in the VIP process, which manages the virtual IP addresses and
+// programs the kernel. A message has one JSON "line" for each address or service, and ends with {"end":true}.
+//
+// diffLines returns the lines that turn one state into another, so the tests use it to compare states: it returns nil for equal ones. The
+// Server's Yield lets the real process pause during long work, and does nothing here.
 
-// fakeVIPProcess stands in for the process to which the daemon's Client sends the TCP and UDP services. It is both the Client's HTTP
-// transport and the Server's Kernel.
+// fakeVIPProcess stands in for the VIP process. It is the Client's HTTP transport, which passes requests to the current Server. It is also
+// that Server's Kernel, which records what the Server applies.
 type fakeVIPProcess struct {
-	server  chan *Server         // holds the current Server, or nil while the process is down
+	server  chan *Server         // always holds one value, as a goroutine-safe variable: the current Server, or nil while the process is down
 	applied chan forward.Desired // receives each state that is applied to the kernel
 }
 
@@ -81,7 +83,9 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 		if c.FailureMessage() == "" {
 			t.Error("a missing VIP process is not reported")
 		}
-		for range 2 { // the second restart happens between two requests, so no connection fails
+		// Start a new process twice. The first start ends the outage. The second replaces a running process between two requests, so the Client
+		// must notice the restart although no connection fails.
+		for range 2 {
 			<-p.server
 			p.server <- &Server{Kernel: p, Yield: func() {}}
 			got := <-p.applied
@@ -95,6 +99,7 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 
 // Truncated or malformed input must be rejected, both as a request and as the stored file.
 func TestDamagedInputChangesNothing(t *testing.T) {
+	// The third text lacks the line {"end":true}, and the fourth has an invalid address.
 	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
 		s := &Server{File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler)}
 		w := httptest.NewRecorder()
@@ -111,12 +116,13 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 	}
 }
 
-// If the daemon marks its BGP configuration (Peering) as incomplete, the stored one stays in use. A complete one replaces it, even if
-// it is empty.
+// Peering is the BGP configuration. If the daemon marks its Peering as incomplete, the stored Peering stays in use. A complete Peering
+// replaces the stored one, even if it is empty.
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
 	p := fakeVIPProcess{applied: make(chan forward.Desired, 1)}
 	known := bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Yield: func() {}}
+	// Save a Peering to the file. Stored reads the file back, as the process does when it starts.
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
 	}

@@ -19,11 +19,11 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 	if runInOwnProcess(t) {
 		return // a child process with its own network namespace has run the rest of this test
 	}
-	l := currentLab()
-	l.indexRepository(t)
+	l := currentLab()    // the test's folder, with the hosts' base image and the packages
+	l.indexRepository(t) // prepares the local apt repository
 	// The hosts have the addresses 10.77.0.35 and 10.77.0.36. One of them, the owner, also holds the virtual IP address sharedAddress.
 	edges := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge15", 35), newHost(t, l, "edge16", 36)}}
-	edges.configure(t, oldVersion)
+	edges.configure(t, oldVersion) // installs the earlier release
 	for _, h := range edges.hosts {
 		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
@@ -35,8 +35,8 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 	pebble.ServeNames(t, nameServer, sharedAddress)
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
 	product.Must(t, err)
-	const defaultCertificateLifetime = 0
-	ca := pebble.New(nameServer, defaultCertificateLifetime)
+	const noShortLivedProfile = 0
+	ca := pebble.New(nameServer, noShortLivedProfile)
 	directoryURL, rootPEM := ca.Serve(t, listener)
 
 	upgradeAndEnableACME := func(h *host) {
@@ -68,6 +68,7 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 		t.Errorf("the second host serves %s, and the first %s", copied, originalSerial)
 	}
 
+	// Switch both hosts to TLS-ALPN-01, and renew the certificate.
 	for _, h := range edges.hosts {
 		h.write(t, configFile, strings.Replace(h.read(t, configFile), "http-01", "tls-alpn-01", 1))
 		h.mustRun(t, "systemctl restart headgate && headgate status --wait")

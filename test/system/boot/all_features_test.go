@@ -33,12 +33,12 @@ import (
 // This file sets up two edge hosts with all features turned on, together with a router, an API server, an ACME CA, an identity
 // provider and a pod. The test in half_working_test.go then breaks parts of one host, and checks that the other host takes over.
 
-// Both hosts announce the two routed addresses over BGP. The other virtual IP addresses (sharedAddress, balancerAddress and
-// gatewayAddress) are on one host at a time, which announces them with ARP.
+// Both hosts announce the two routed addresses over BGP. Three more virtual IP addresses are on one host at a time, which announces them
+// with ARP: sharedAddress for Ingresses, balancerAddress for a LoadBalancer Service, and gatewayAddress for a Gateway.
 const (
-	routedAddress         = "203.0.113.10"
-	routedBalancerAddress = "203.0.113.20"
-	providerAddress       = "10.77.0.3" // the OpenID Connect identity provider
+	routedAddress         = "203.0.113.10" // for Ingresses
+	routedBalancerAddress = "203.0.113.20" // for a LoadBalancer Service
+	providerAddress       = "10.77.0.3"    // the OpenID Connect identity provider
 	// bannedAddress is the client IP that customNginxConfig denies.
 	bannedAddress = "10.77.0.4"
 )
@@ -83,7 +83,7 @@ limitScope: group
 // customNginxConfig is a file of nginx directives such as an administrator might add.
 const customNginxConfig = "access_log " + customAccessLog + ";\ndeny " + bannedAddress + ";\n"
 
-// greeterPlugin responds by itself, so only a host that has the plugin can give this response.
+// greeterPlugin is a Lua plugin that responds to requests by itself, so only a host that has the plugin can give pluginResponse.
 const (
 	pluginResponse = "hello from the plugin"
 	greeterPlugin  = `return { access = function(r) r:respond(200, "` + pluginResponse + `") end }` + "\n"
@@ -170,36 +170,37 @@ endpoints: [{addresses: [%[2]s], conditions: {ready: true}}]
 type site struct {
 	// test is the top-level test. A server or host that a subtest starts is tied to it, in order to outlive that subtest.
 	test *testing.T
-	lab  lab
+	lab  lab // the test's folder, with the hosts' base image and the packages
 	// first has the higher priority. The test injects all faults into this host.
 	first, second *host
 	router        *viplab.Router
 	cluster       *apiserver.Cluster
-	// apiServer is where the hosts reach the API server.
+	// apiServer is a relay through which the hosts reach the API server, so that a test can cut their connections.
 	apiServer *trackingListener
 	caURL     string
 	caPEM     []byte
 	roots     *x509.CertPool // the roots of the certificates that the CA issues
 	gossipKey string
 
-	pod      *http.Server
-	podCount int
+	pod      *http.Server // the current backend; see movePod
+	podCount int          // how many pods have been started
 }
 
 func newSite(t *testing.T) *site {
 	s := &site{test: t, lab: currentLab()}
-	s.lab.indexRepository(t)
+	s.lab.indexRepository(t) // prepares the local apt repository
 	// The hosts are 10.77.0.41 and 10.77.0.42.
 	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
 	s.second = newHost(t, s.lab, "edge22", 42)
 	for _, address := range []string{providerAddress, bannedAddress} {
 		addAddress(t, address)
 	}
+	// Start BIRD as the hosts' BGP router. The test's packets for the two routed addresses go through it.
 	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
 
 	// Pebble is an ACME CA for tests. Its DNS server resolves every name to sharedAddress, so that challenges reach the hosts.
 	pebble.DisableDelays()
-	nameServer := net.JoinHostPort(serverAddress, "53")
+	nameServer := net.JoinHostPort(serverAddress, "53") // serverAddress is the test process's address on the hosts' network
 	pebble.ServeNames(t, nameServer, sharedAddress)
 	const noShortLivedProfile = 0
 	ca := pebble.New(nameServer, noShortLivedProfile)
@@ -230,6 +231,7 @@ func listen(t *testing.T, address string) net.Listener {
 	return l
 }
 
+// addAddress gives the test process another IP address on the hosts' network.
 func addAddress(t *testing.T, address string) {
 	t.Helper()
 	product.Must(t, shell(t.Context(), "", `ip address add "$1/24" dev "$2"`, address, bridge))
@@ -276,6 +278,7 @@ func startIdentityProvider(t *testing.T) (certificatePEM []byte) {
 		},
 		"/keys": {"keys": []map[string]string{{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": base64.RawURLEncoding.EncodeToString(key)}}},
 	}
+	// Create a self-signed CA certificate, and a server certificate that it signs. The nil arguments mean no issuer, and a new key.
 	root := product.Issue(t, nil, "root of the identity provider")
 	serverCert := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
 	server := &httptest.Server{
@@ -336,6 +339,7 @@ func installLocalFiles(t *testing.T, h *host) {
 	t.Helper()
 	h.write(t, "/etc/headgate/plugins/greeter.lua", greeterPlugin)
 	h.write(t, "/etc/headgate/nginx/server/site.conf", customNginxConfig)
+	// This GeoIP database places the test network in Germany, which the policy "country" allows.
 	h.write(t, "/var/lib/GeoIP/country.mmdb", string(mmdb.Database(t, mmdb.Nested, map[string]string{"10.77.0.0/24": "DE"})))
 	h.mustRun(t, "install -o headgate-proxy -g headgate-proxy -m 0660 /dev/null "+customAccessLog)
 }
@@ -345,7 +349,7 @@ func tokenSecret(h *host) string {
 	return "{apiVersion: v1, kind: Secret, metadata: {namespace: headgate-system, name: " + h.name + "}}"
 }
 
-// grantAccess writes a kubeconfig with a new token.
+// grantAccess writes a host's kubeconfig. It is the test's own kubeconfig, with a new token and with the relay as the server.
 func (s *site) grantAccess(t *testing.T, h *host) {
 	t.Helper()
 	s.cluster.Apply(t, tokenSecret(h))

@@ -19,6 +19,7 @@ const signedVersion = "999.0.0"
 // TestAnsibleInstallsTheRPM runs the Ansible role's installation tasks for RHEL-like systems on a booted host.
 // It covers an unsigned package from a local file, and a signed package from a URL.
 func TestAnsibleInstallsTheRPM(t *testing.T) {
+	// This test is a slow variant of the named one, so it runs only with the flag -variants.
 	skipUnlessVariants(t, "TestAnsibleSetsUpAndUpgradesTwoHosts")
 	if runInOwnProcess(t) { // true in the parent process, after a child process has run the rest of the test
 		return
@@ -28,6 +29,7 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 	const lastOctetOfIP = 31
 	target := newRPMHost(t, l, "edge11", lastOctetOfIP)
 	ansible := newControlNode(t, l, target.host)
+	// install.json is a playbook that runs only the role's tasks for RHEL-like systems.
 	ansible.writeJSON(t, "install.json", []any{map[string]any{"hosts": "edge", "gather_facts": false, "tasks": []any{
 		map[string]any{"ansible.builtin.include_role": map[string]any{"name": "headgate.edge.edge", "tasks_from": "install-RedHat"}},
 	}}})
@@ -44,11 +46,13 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 		}
 		return changed
 	}
-	signed, publicKey := l.buildSignedPackages(t)
+	signedLab, publicKey := l.buildSignedPackages(t)
+	// These variables make the role download the signed package from a URL, and verify its checksum and signature.
 	signedURLVars := map[string]any{"edge_package_key": publicKey}
-	signedURLVars["edge_package"], signedURLVars["edge_package_checksum"] = target.serveFileOverHTTPS(t, signed.rpm(signedVersion))
+	signedURLVars["edge_package"], signedURLVars["edge_package_checksum"] = target.serveFileOverHTTPS(t, signedLab.rpm(signedVersion))
 	runStages(t, []stage{
 		{"an unsigned file", func(t *testing.T) { installAndCheck(t, newVersion, map[string]any{"edge_package": l.rpm(newVersion)}) }},
+		// The role does not downgrade unless edge_allow_downgrade is set, so newVersion stays installed.
 		{"an older file is left aside", func(t *testing.T) { installAndCheck(t, newVersion, map[string]any{"edge_package": l.rpm(oldVersion)}) }},
 		{"with a key, an unsigned file is refused", func(t *testing.T) {
 			out, err := ansible.runPlaybook(t,
@@ -79,6 +83,7 @@ func (l lab) buildSignedPackages(t *testing.T) (signed lab, publicKey string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// rebuild runs the given shell command before the build. These variables make the packaging tool sign the packages.
 	signed = l.rebuild(t, signedVersion, fmt.Sprintf("export SIGNING_KEY=%q NFPM_PASSPHRASE=open-sesame", filepath.Join(home, "secret.asc")))
 	// A deb is an ar archive. Its member _gpgorigin is a signature over the other three members.
 	err = shell(t.Context(), home,

@@ -30,13 +30,13 @@ type controlNode struct {
 }
 
 // This test boots two Debian hosts, and installs and upgrades headgate on them with the Ansible collection headgate.edge.
-// The hosts share the virtual IP address sharedAddress. The lab is the test's folder, with the hosts' base image and the packages.
+// The hosts share the virtual IP address sharedAddress.
 func TestAnsibleSetsUpAndUpgradesTwoHosts(t *testing.T) {
 	if runInOwnProcess(t) {
 		return // a child process with its own network namespace has run the rest of the test
 	}
-	l := currentLab()
-	l.indexRepository(t)
+	l := currentLab()    // the test's folder, with the hosts' base image, the source code and the packages
+	l.indexRepository(t) // prepares the local apt repository
 	startBackend(t)
 	_, kubeconfig := startCluster(t)
 	c := newControlNode(t, l, newHost(t, l, "edge4", 24), newHost(t, l, "edge5", 25)) // at 10.77.0.24 and 10.77.0.25
@@ -69,7 +69,8 @@ func newControlNode(t *testing.T, l lab, hosts ...*host) *controlNode {
 	c.writeJSON(t, "inventory.json", map[string]any{"edge": map[string]any{
 		"hosts": addresses, "vars": map[string]any{"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"},
 	}})
-	// ansible.cfg saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
+	// The script writes ansible.cfg, the vault's password and the SSH key "id". ansible.cfg saves CPU time: by default, Ansible polls its
+	// workers every millisecond and compresses every module that it sends.
 	if err := shell(t.Context(), c.dir, `printf '[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n' > ansible.cfg
 		echo open-sesame > password && ssh-keygen -q -t ed25519 -N '' -f id`); err != nil {
 		t.Fatal(err)
@@ -79,7 +80,7 @@ func newControlNode(t *testing.T, l lab, hosts ...*host) *controlNode {
 }
 
 // writePairVariables writes the variables and the Ansible vault for two hosts that share a virtual IP address (VIP).
-// The first host gets the package of an earlier release, and the second host gets the package of the working tree.
+// The first host gets the higher priority, and the package of an earlier release. The second host gets the package of the working tree.
 func (c *controlNode) writePairVariables(t *testing.T, kubeconfig string) {
 	t.Helper()
 	key := make([]byte, 32)
@@ -205,7 +206,7 @@ func (c *controlNode) changedTaskCounts(t *testing.T, output string) map[string]
 
 // testDryRun checks that --check succeeds on hosts without headgate, and installs nothing.
 func (c *controlNode) testDryRun(t *testing.T) {
-	c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.site", "--check"))
+	c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.site", "--check")) // called only to check that no host has failed
 	for _, h := range c.hosts {
 		for _, file := range []string{"/usr/bin/headgate", "/etc/headgate", "/var/cache/headgate-edge"} {
 			if _, err := os.Lstat(h.path(file)); err == nil {
@@ -247,6 +248,7 @@ func (c *controlNode) testSecondRunChangesNothing(t *testing.T) {
 // testRollingUpgrade runs the playbook that drains, upgrades and undrains one host at a time. No request may fail while the VIP moves.
 func (c *controlNode) testRollingUpgrade(t *testing.T) {
 	assertNoLossDuring(t, sharedAddress, "rolling upgrade by Ansible", func() {
+		// changedTaskCounts is called only to check that no host has failed.
 		c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.upgrade", "-e", "edge_package="+c.lab.deb(newVersion)))
 		c.awaitVIPOnFirstHost(t)
 	})

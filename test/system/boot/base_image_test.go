@@ -17,14 +17,14 @@ var debianCodenames = map[string]string{"12": "bookworm", "13": "trixie"}
 // They are part of the cache key, so any change causes a new image to be built.
 const (
 	basePackages = "systemd,systemd-sysv,dbus,iproute2,polkitd,needrestart,nftables,curl,ca-certificates,procps,logrotate,apt-utils," +
-		"openssh-server,python3,python3-apt,rpm,dnf,gpg" // needed by the tests of Ansible and of the rpm
+		"openssh-server,python3,python3-apt,rpm,dnf,gpg" // the packages on this line are for the tests of Ansible and of the rpm package
 	// proxyPackages are the dependencies of headgate's package. They are downloaded into the image's folder /closure but not installed,
 	// so that the tests can install them without internet access.
 	proxyPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
 	// buildImageScript takes the codename ($1), basePackages ($2), proxyPackages ($3) and the output folder ($4) as arguments.
 	//
-	// The variable "download" holds a second script, which mmdebstrap runs after it has installed the base packages. In that script, $1 is
-	// the root folder of the new image. Only $3 stands outside the single quotes, so the outer script inserts proxyPackages there.
+	// The variable "download" holds a second script, which mmdebstrap runs after it has installed the base packages. In that second script, $1
+	// is the root folder of the new image. The single quotes are closed around $3, so the outer script replaces $3 with proxyPackages.
 	//
 	// The loop at the end masks the units that would open a login terminal or access the internet.
 	buildImageScript = `download='rm -f "$1"/var/cache/apt/archives/*.deb
@@ -39,10 +39,10 @@ done`
 
 // ensureBaseImage returns the folder of the base image, and builds the image first if it is not in the cache.
 func ensureBaseImage(ctx context.Context) (string, error) {
-	suite := debianCodenames[*debian] // the test flag -debian selects the version
-	return cachedFolder(suite, []string{basePackages, proxyPackages, buildImageScript}, func(dir string) error {
+	codename := debianCodenames[*debian] // the test flag -debian selects the version
+	return cachedFolder(codename, []string{basePackages, proxyPackages, buildImageScript}, func(dir string) error {
 		const currentDir = "" // the script's working directory
-		return shell(ctx, currentDir, buildImageScript, suite, basePackages, proxyPackages, dir)
+		return shell(ctx, currentDir, buildImageScript, codename, basePackages, proxyPackages, dir)
 	})
 }
 

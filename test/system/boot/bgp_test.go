@@ -29,7 +29,8 @@ const (
 	metalLBAddress     = "198.51.100.17" // the LoadBalancer Service in metalLBObjects
 )
 
-// bgpSettings is appended to headgate.yaml. Its timeouts are long, so that a busy machine does not make a host look dead.
+// bgpSettings is appended to headgate.yaml. The peer "tor" is the test's router. The timeouts are long, so that a busy machine does not
+// make a host look dead.
 const bgpSettings = `bgp:
   asn: 64512
   peers:
@@ -62,9 +63,9 @@ func TestBGP(t *testing.T) {
 	l.indexRepository(t) // makes headgate's packages available to apt
 	// The hosts get the addresses 10.77.0.37 and 10.77.0.38.
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge17", 37), newHost(t, l, "edge18", 38)}}
-	startUDPEcho(t)
+	startUDPEcho(t) // the backend of the LoadBalancer Service's UDP port
 	router := p.startRouter(t, viplab.BIRD, routerAddress, sharedAddress, balancerAddress, gatewayAddress)
-	p.configure(t, oldVersion)
+	p.configure(t, oldVersion) // installs the earlier release
 	runStages(t, []stage{
 		{"the release serves", p.testOldReleaseServes},
 		{"beside a host of the release", func(t *testing.T) { p.testBGPOnOneHost(t, router) }},
@@ -94,6 +95,7 @@ func (p *pair) startRouter(t *testing.T, software viplab.Software, address strin
 	moveErr := router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd()))
 	product.Must(t, errors.Join(moveErr, testNamespace.Close()))
 	router.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
+	// The router and the hosts are on one network. Keep the router from telling the test process to bypass it.
 	for _, iface := range []string{"all", "eth0"} {
 		router.Namespace.Sysctl(t, "net/ipv4/conf/"+iface+"/send_redirects", "0")
 	}
@@ -165,7 +167,7 @@ func (h *host) upgradeAndEnableBGP(t *testing.T) {
 func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	older, newer := p.hosts[0], p.hosts[1]
 	newer.upgradeAndEnableBGP(t)
-	p.router = router
+	p.router = router // from now on, the pair's helpers expect BGP
 	p.awaitAnnouncedBy(t, newer)
 	p.awaitPoolServedBy(t, newer)
 	assertNoLossDuring(t, sharedAddress, "a restart of the older host's VIP process", func() {
@@ -205,8 +207,8 @@ func (p *pair) testUnitRestarts(t *testing.T) {
 	})
 }
 
-// testConnectionsSurviveRehash opens connections of each protocol to one host, and then makes the router send their packets to the
-// other host. The connections must keep working, because that host forwards the packets.
+// testConnectionsSurviveRehash opens connections of each protocol to the first host, and then makes the router send their packets to the
+// second host. The connections must keep working, because the second host forwards the packets to the first.
 func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	first, second := p.hosts[0], p.hosts[1]
 	probes := map[string]func() error{}
@@ -217,6 +219,7 @@ func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 			h.mustRun(t, "headgate reload && headgate status --wait")
 		}
 	}
+	// Drain the second host, so that all connections are opened to the first.
 	second.mustRun(t, "headgate drain --wait 0s")
 	p.awaitAnnouncedBy(t, first)
 	probes["WebSocket"] = openWebSocket(t)
@@ -290,6 +293,7 @@ func awaitRouteDetail(t *testing.T, router *viplab.Router, prefix, want string) 
 func (p *pair) testBGPReload(t *testing.T) {
 	h := p.hosts[0]
 	pid, originalConfig := h.mainPID(t, "headgate-vip"), h.read(t, configFile)
+	// edit writes the original configuration with one replacement, so it also undoes the previous edit.
 	edit := func(old, replacement string) {
 		h.write(t, configFile, strings.Replace(originalConfig, old, replacement, 1))
 	}
@@ -312,6 +316,7 @@ func (p *pair) testBGPReload(t *testing.T) {
 
 		edit("", "") // restores the original configuration
 		p.awaitAllAnnounce(t)
+		// With a wrong password, the first host loses its session, and only the second host announces the VIPs.
 		if out := h.mustRun(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
 			t.Errorf("the reload does not name the new password: %s", out)
 		}
@@ -426,8 +431,8 @@ func (p *pair) testMetalLBObjects(t *testing.T) {
 	})
 	for _, h := range p.hosts {
 		h.mustRun(t, "rm "+file)
-		h.awaitOutput(t, "! headgate bgp status | grep spine", "")
+		h.awaitOutput(t, "! headgate bgp status | grep spine", "") // waits until the peer "spine" is gone
 	}
-	awaitNextHops(t, spine, metalLBAddress)
+	awaitNextHops(t, spine, metalLBAddress) // no hosts, so the route must be gone
 	p.awaitAllAnnounce(t)
 }

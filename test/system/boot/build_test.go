@@ -9,7 +9,7 @@ import (
 )
 
 // releases lists the earlier releases from which the tests can upgrade; the flag -from selects one.
-// version is the package version that a build of the untagged commit got.
+// version is the package version that a build of the commit gets without a git tag.
 var releases = map[string]struct{ commit, version string }{
 	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
 	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
@@ -17,10 +17,12 @@ var releases = map[string]struct{ commit, version string }{
 	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
 }
 
-// buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release.
-// It puts them into the package repository of the lab, the working folder from which the test hosts install.
-// In the lab, "source" is a copy of the working tree, and "repo" is the package repository.
-// shell(ctx, dir, script, arguments...) runs a bash script in dir, with the arguments as $1, $2 and so on.
+// buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release. It puts them into the lab, the
+// working folder from which the test hosts install. In the lab, "source" is a copy of the working tree, and "repo" is the package
+// repository.
+//
+// shell(ctx, dir, script, arguments...) runs a bash script in dir, with the arguments as $1, $2 and so on. "../../.." is the root of the
+// working tree.
 func (l lab) buildPackages(ctx context.Context) error {
 	// Copy the working tree, including untracked files that are not ignored, and link the packaging tool nfpm into the lab.
 	// The loop skips files that git still tracks but that have been deleted. "go tool -n" prints the path of a tool.

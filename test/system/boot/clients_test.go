@@ -27,8 +27,8 @@ type featureProbe struct {
 	target, url string
 	// clientIP is the source address. If it is empty, the kernel chooses one.
 	clientIP  string
-	upload    bool
-	keepAlive bool
+	upload    bool // send a large request body
+	keepAlive bool // reuse the connection for the probe's next request
 
 	wantStatus int
 	wantBody   string // if empty, the body is not checked
@@ -51,7 +51,7 @@ func ingressProbes(address string) []featureProbe {
 }
 
 // allProbes returns probes for all virtual IP addresses: those of the Ingresses, the LoadBalancer Services and the Gateway.
-// The "routed" addresses are announced through BGP.
+// The "routed" addresses are announced through BGP, and the others through ARP.
 func allProbes() []featureProbe {
 	probes := append(ingressProbes(sharedAddress), ingressProbes(routedAddress)...)
 	for _, target := range []string{balancerAddress + ":80", routedBalancerAddress + ":80", gatewayAddress + ":81"} {
@@ -63,6 +63,7 @@ func allProbes() []featureProbe {
 // errBannedClientServed reports the only wrong response that is never tolerated, not even during a failover.
 var errBannedClientServed = errors.New("the banned client was served")
 
+// transportFor returns a transport that connects to the probe's target, from the probe's client IP.
 func (s *site) transportFor(probe featureProbe) *http.Transport {
 	transport := httpclient.Client{
 		HTTP: probe.target, HTTPS: probe.target, From: probe.clientIP, TLS: &tls.Config{RootCAs: s.roots}, Gzip: true,
@@ -204,7 +205,8 @@ const handoverLimit = 15 * time.Second
 // stopAndCheck waits until all clients are served, stops them, and checks that no request failed later than handoverLimit after the fault.
 func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 	t.Helper()
-	r.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host, so a single success could be luck
+	// With BGP, the router may send each new connection to either host, so a single success could be luck.
+	r.awaitStreaks(t, 8)
 	r.stop()
 	for _, failure := range r.failures {
 		if errors.Is(failure.err, errBannedClientServed) {

@@ -11,9 +11,11 @@ import (
 	"time"
 )
 
-// A pair is two booted hosts that share the virtual IP address sharedAddress, normally held by the first. p.pod is their backend. It holds
-// back the end of each response to holdPath until releaseHeld completes a number of them. assertNoLossDuring sends requests while its
-// function runs, and checks that none fails.
+// A pair is two booted hosts that share the virtual IP address sharedAddress, which the first host normally holds. p.pod is their backend.
+// For a request to holdPath, the backend sends the headers, but holds back the end of the body. p.pod.releaseHeld(t, n) lets n of these
+// responses finish.
+//
+// assertNoLossDuring sends requests while its function runs, and checks that none of them fails.
 
 // openRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
 // The drain test uses such requests to keep connections open.
@@ -132,7 +134,8 @@ func (p *pair) testRestartWithInvalidConfig(t *testing.T) {
 	if log := owner.mustRun(t, "journalctl -u headgate-vip -p err -o cat --no-pager"); !strings.Contains(log, "maxBodySize") {
 		t.Errorf("no error in the log names the key:\n%s", log)
 	}
-	// These are shell commands: "!" requires the first to fail, and the exit code of the second does not matter.
+	// awaitOutput repeats a shell command until it succeeds and prints the text. With "!", `headgate status` must fail. With "|| true", the
+	// exit code does not matter.
 	owner.awaitOutput(t, "! headgate status", "the configuration file is invalid")
 	owner.awaitOutput(t, "headgate vip status || true", sharedAddress)
 	owner.mustRun(t, "headgate drain --wait 0s && headgate undrain")

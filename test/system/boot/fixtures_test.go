@@ -18,8 +18,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// This file has the servers that the booted hosts talk to, a backend and an API server, and basic checks of a host from a client's side.
-// The servers listen on backendAddress and serverAddress. The hosts reach both through the network bridge that makeBridge sets up.
+// This file has the two servers that the booted hosts talk to: a backend on backendAddress, and an API server on serverAddress. The hosts
+// reach both through the network bridge that makeBridge sets up. The file also has basic checks of a host from a client's side.
 
 // backendBody is the body of the backend's responses.
 const backendBody = "the shop is open"
@@ -58,7 +58,7 @@ spec:
 const holdPath = "/hold"
 
 // backend is an HTTP server in the test process that acts as the pod.
-type backend struct{ release chan struct{} }
+type backend struct{ release chan struct{} } // each value sent on release completes one held response
 
 // releaseHeld completes n of the open responses to holdPath.
 func (b *backend) releaseHeld(t *testing.T, n int) {
@@ -82,6 +82,7 @@ func (b *backend) serveHeld(w http.ResponseWriter, r *http.Request) {
 	const half = len(backendBody) / 2
 	w.Header().Set("Source", r.RemoteAddr)
 	text := backendBody[:half]
+	// The first iteration writes the first half of the body, and each later one writes the filler.
 	for {
 		_, _ = io.WriteString(w, text) // Flush reports the error
 		if err := http.NewResponseController(w).Flush(); err != nil {

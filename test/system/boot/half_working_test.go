@@ -21,8 +21,9 @@ import (
 // on the first host, which holds the virtual IP address (VIP), while the second host stays healthy.
 // After each fault, clients must get correct responses again within 15 s, and `headgate status` on the faulty host must report the fault.
 //
-// A probe is a client that keeps checking one feature. awaitOutput repeats a command until it succeeds and prints the given text, so
-// with "" it waits only for success.
+// The site s has the two hosts, s.first and s.second. s.startProbes starts the clients, each of which keeps checking one feature. Their
+// method stopAndCheck enforces the limit of 15 s. awaitOutput repeats a command until it succeeds and prints the given text, so with "" it
+// waits only for success.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
 	skipUnlessVariants(t, "TestStaleHostGivesWay in test/system/group") // This slow variant of that test needs the flag -variants.
 	if runInOwnProcess(t) {                                             // true in the parent, after a child process has run the test
@@ -49,6 +50,7 @@ func (s *site) installAndStart(t *testing.T) {
 		s.install(t, h)
 		installLocalFiles(t, h)
 	}
+	// Create the RBAC objects that the command prints.
 	s.cluster.Apply(t, s.first.mustRun(t, "headgate rbac --gateway-api 2>/dev/null"))
 	for _, h := range s.hosts() {
 		s.grantAccess(t, h)
@@ -155,16 +157,17 @@ func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime time
 	s.second.awaitOutput(t, "headgate status", "")
 }
 
-// testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address, which that host misses.
+// testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address, which the first host misses.
 // This simulates an expired token. A real expiry would take at least ten minutes.
 func (s *site) testRevokedToken(t *testing.T) {
+	// This client has the first host's token, and shows when the API server begins to refuse it.
 	config, err := clientcmd.BuildConfigFromFlags("", s.first.path(kubeconfigFile))
 	product.Must(t, err)
 	client, err := kubernetes.NewForConfig(config)
 	product.Must(t, err)
 	clients := s.startProbes(t)
-	s.cluster.Delete(t, tokenSecret(s.first))
-	pollUntilOK(t, func() error { // the API server remembers a valid token for ten seconds
+	s.cluster.Delete(t, tokenSecret(s.first)) // the token is bound to this Secret
+	pollUntilOK(t, func() error {             // the API server remembers a valid token for ten seconds
 		if _, err := client.Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
 			return errors.Join(errors.New("the token is not refused"), err)
 		}
@@ -182,6 +185,7 @@ func (s *site) testRebootWhileStale(t *testing.T) {
 	clients := s.startProbes(t)
 	faultTime := newTimestamp()
 	s.first.reboot(t, s.lab)
+	// The first host must still have its ACME certificate, and must agree with the second host about everything else that they compare.
 	s.first.awaitOutput(t, "headgate certificates", "ACME, valid")
 	s.awaitNoStateDifference(t)
 	s.expectHandover(t, clients, faultTime, "last known good state")
@@ -220,7 +224,7 @@ func (s *site) testConfigTypoAndMissingLog(t *testing.T) {
 	faultTime := newTimestamp()
 	s.first.reboot(t, s.lab)
 	s.first.awaitFailingStatus(t, "acessLog")
-	s.awaitAddressesAt(t, s.first, s.second)
+	s.awaitAddressesAt(t, s.first, s.second) // both announce the routes, and the first host holds the VIP
 	clients.stopAndCheck(t, faultTime)
 	s.awaitServed(t, ingressProbes(s.first.address))
 	s.first.mustFail(t, "headgate check")
@@ -237,7 +241,7 @@ func (s *site) testFullDisk(t *testing.T) {
 	}
 	clients := s.startProbes(t)
 	product.Must(t, resize("size=64m"))
-	s.first.mustFail(t, "cat /dev/zero > "+stateFolder+"/filler")
+	s.first.mustFail(t, "cat /dev/zero > "+stateFolder+"/filler") // fails when the disk is full
 	faultTime := newTimestamp()
 	s.expectHandover(t, clients, faultTime, "disk")
 

@@ -25,7 +25,7 @@ import (
 // The API server and the backend need different addresses, because headgate refuses to proxy requests to an API server's address.
 const (
 	bridge         = "edge0"
-	serverAddress  = "10.77.0.1"
+	serverAddress  = "10.77.0.1" // for the API server, and as the hosts' default gateway
 	backendAddress = "10.77.0.2"
 )
 
@@ -47,8 +47,8 @@ var makeBridge = sync.OnceValue(func() error {
 // host is a Debian system that is booted, with systemd, in a systemd-nspawn container.
 type host struct {
 	name, address string
-	root          string // the folder that the host sees as /
-	cgroups       []string
+	root          string   // the folder that the host sees as /
+	cgroups       []string // the folders of the host's cgroups
 	nspawn        *exec.Cmd
 	ended         chan struct{} // closed when nspawn has ended
 	consolePath   string        // the path of the file that receives the console output
@@ -139,6 +139,7 @@ func removeCgroup(dir string) {
 	_ = os.Remove(dir) // a leftover cgroup does no harm
 }
 
+// path returns the path on the test machine of a file on the host.
 func (h *host) path(name string) string { return filepath.Join(h.root, name) }
 
 // write puts a file on the host.
@@ -170,8 +171,8 @@ func (h *host) boot(t *testing.T, l lab) {
 	}
 	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
 	// The script moves itself into the host's cgroups, and then executes systemd-nspawn.
-	// $0 is "bash", $1 is an unused "-", and $2 is the number of cgroups. Their paths start at $3, and are followed by the command.
-	// "${@:3:$2}" selects the paths, and shift removes all arguments before the command.
+	// Its arguments are an unused "-" ($1), the number of cgroups ($2), the paths of these cgroups, and then the command. "${@:3:$2}" selects
+	// the paths, and shift removes all arguments before the command. "bash" below only fills $0.
 	joinCgroups := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
 	arguments := append([]string{"-c", joinCgroups, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
@@ -206,7 +207,8 @@ func (h *host) awaitBoot(t *testing.T) {
 		}
 		return nil
 	})
-	// Treat a timeout as a problem of the test machine only if headgate is not installed. Otherwise its units may have blocked the boot.
+	// If headgate is not installed, a timeout can only be a problem of the test machine, and SetupTimedOut ends the test as such. Otherwise
+	// headgate's units may have blocked the boot, which is a real failure.
 	_, statErr := os.Stat(h.path("/usr/bin/headgate"))
 	isInstalled := statErr == nil
 	if err != nil && !isInstalled {

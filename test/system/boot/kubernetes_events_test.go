@@ -44,7 +44,8 @@ func (s *clusterSite) addToSection(t *testing.T, section, line string) {
 	}
 }
 
-// testRecreatedServicesKeepAddresses deletes two Services, creates an unrelated one, and then recreates the two in reverse order.
+// testRecreatedServicesKeepAddresses deletes two Services, creates an unrelated one, and then recreates the two in reverse order. The two
+// must get their old addresses back.
 func (s *clusterSite) testRecreatedServicesKeepAddresses(t *testing.T) {
 	firstIP, lastIP := kubelab.Address(40), kubelab.Address(49) // .40 to .49 in the lab's network
 	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", firstIP, lastIP))
@@ -102,6 +103,7 @@ spec:
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, crd.kind, crd.plural, crd.scope))
 	}
 	s.cluster.Kubectl(t, "wait crd --all --for=condition=Established")
+	// The quick start has extracted the headgate package into the workstation's folder "unpacked".
 	t.Log(s.runOnWorkstation(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
 	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate") // fails if the class is missing
 }
@@ -170,10 +172,10 @@ func echoOneByte(conn net.Conn) error {
 
 // testNodeDies powers a node off. The connection to its pod must be reset, while a connection to the other node keeps working.
 func (s *clusterSite) testNodeDies(t *testing.T) {
-	address := s.addLoadBalancer(t, "db")
+	address := s.addLoadBalancer(t, "db") // the Service exists since an earlier stage, so this only returns its address
 	toLiving := connectToNode(t, address, "node1")
 	toDead := connectToNode(t, address, "node2")
-	s.cluster.Nodes[1].PowerOff()
+	s.cluster.Nodes[1].PowerOff() // node2
 	s.cluster.Kubectl(t, "-n shop delete pods --field-selector spec.nodeName=node2 --force")
 	product.Within(t, 90*time.Second, func() error {
 		if err := echoOneByte(toDead); !errors.Is(err, syscall.ECONNRESET) {
@@ -196,14 +198,15 @@ func (s *clusterSite) testICMPRedirectsAreIgnored(t *testing.T) {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
-	// The boot may have been too quick to cause a redirect, so provoke one for an unused pod address.
-	// The script sends several packets, because a kernel with NAT loaded drops the redirect for the first packet of a flow.
-	// After a failed try it sleeps 25 s: after nine redirects to a host, including dropped ones, the kernel sends no more until that host
-	// has been quiet for 20 s.
+	// The boot may have been too quick to cause a redirect, so provoke one for the unused pod address 10.244.2.200.
+	//
+	// The script sends several packets to that address, because a kernel with NAT loaded drops the redirect for the first packet of a flow. It
+	// then prints the counter IcmpInRedirects, if a redirect has arrived. Otherwise it sleeps 25 s before the next try. The reason is a rate
+	// limit: after nine redirects to a host, including dropped ones, the node sends no more until that host has been quiet for 20 s.
 	const provokeRedirect = `bash -c 'for _ in 1 2 3 4; do echo; sleep 0.5; done >/dev/udp/10.244.2.200/9'; ` +
 		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
-	// With a route back into the LAN, the node tells senders to use that next hop (serverAddress) directly. The edge hosts must receive
-	// this redirect, which the counter IcmpInRedirects shows, and still route through the node.
+	// Give the node a route for that address which leads back into the LAN, to serverAddress. The node then tells senders to use that next hop
+	// directly. The edge hosts must receive this redirect, and still route through the node.
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
 	s.awaitOnEdges(t, provokeRedirect, "IcmpInRedirects")
 	s.runOnEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")

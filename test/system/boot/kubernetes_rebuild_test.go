@@ -28,7 +28,7 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	for i := range 10 {
 		s.cluster.Kubectl(t, fmt.Sprintf("-n shop create ingress site%[1]d --class headgate --rule site%[1]d.test/*=web:80", i))
 	}
-	s.databaseAddress = s.addLoadBalancer(t, "db")
+	s.databaseAddress = s.addLoadBalancer(t, "db") // a LoadBalancer Service that leads to the shop's pods
 	s.awaitOnEdges(t, "curl -sm3 -H 'Host: site9.test' localhost", "shop")
 	shopIPs := s.podAddresses(t, "shop")
 	s.cluster.PowerOff()
@@ -43,9 +43,10 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	})
 	s.cluster.PowerOn()
 	s.cluster.AwaitNodes(t)
+	// Wait until each edge host finds both new API servers alive.
 	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: alive'", "2")
 
-	time.Sleep(40 * time.Second) // headgate drops an endpoint that it could not connect to for 30 s
+	time.Sleep(40 * time.Second) // headgate drops an endpoint after 30 s of failed connections; let that happen to the shop's old pods
 	s.deploy(t, "payroll")
 	payrollIPs := s.podAddresses(t, "payroll")
 	if !slices.ContainsFunc(payrollIPs, func(a string) bool { return slices.Contains(shopIPs, a) }) {
@@ -64,6 +65,7 @@ func (s *clusterSite) assertNeverReachesPayroll(t *testing.T) {
 				t.Fatalf("%s has sent a request for the shop to payroll", edge.name)
 			}
 		}
+		// The shop's pods are gone, so a successful connection to their LoadBalancer Service can only have reached another pod.
 		if conn, line, err := dialAndReadGreeting(s.databaseAddress); err == nil {
 			_ = conn.Close()
 			t.Fatalf("the shop's load balancer leads to %s", line)
@@ -76,6 +78,7 @@ func (s *clusterSite) assertNeverReachesPayroll(t *testing.T) {
 // themselves.
 func (s *clusterSite) testNewKubeconfig(t *testing.T) {
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
+	// The quick start has extracted the headgate package into the workstation's folder "unpacked".
 	s.runOnWorkstation(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
 		for host in edge1 edge2; do
 			scp rebuilt/$host.kubeconfig root@$host:new.kubeconfig
@@ -83,7 +86,7 @@ func (s *clusterSite) testNewKubeconfig(t *testing.T) {
 		done`)
 	s.runOnEdges(t, "grep 'server: https://"+controlPlaneVIP+"' /etc/headgate/kubeconfig")
 	s.awaitOnEdges(t, "headgate status", "synced, healthy")
-	t.Run("the held routes do not lead to payroll", s.assertNeverReachesPayroll)
+	t.Run("the held routes do not lead to payroll", s.assertNeverReachesPayroll) // the loss guard still holds the old cluster's routes
 
 	s.deploy(t, "shop")
 	s.cluster.Kubectl(t, "-n shop create ingress web --class headgate --rule shop.example.com/*=web:80 --annotation headgate.io/acme=true")
@@ -118,6 +121,7 @@ func (s *clusterSite) testEdgeHostDies(t *testing.T) {
 	s.runOnEdges(t, "systemctl stop headgate headgate-proxy")
 	owner := s.edges[1]
 	owner.mustRun(t, "headgate vip move control-plane "+owner.name)
+	// WatchSurvives starts `kubectl get --watch` through the VIP, calls powerOff, and reports whether the watch still prints changes.
 	if !s.cluster.WatchSurvives(t, controlPlaneVIP, owner.powerOff) {
 		t.Error("kubectl get --watch has not survived")
 	}

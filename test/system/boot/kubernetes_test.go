@@ -19,7 +19,7 @@ import (
 
 var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for TestTheLifeOfACluster, such as 1.34")
 
-// The virtual IP addresses (VIPs) on which the edge hosts serve the API servers and the test application.
+// The virtual IP addresses (VIPs) on which the edge hosts serve the API servers (10.77.0.9) and the test application (10.77.0.10).
 var (
 	controlPlaneVIP = kubelab.Address(9)
 	applicationVIP  = kubelab.Address(10)
@@ -28,11 +28,11 @@ var (
 // clusterSite is a complete Kubernetes cluster, two edge hosts, and the administrator's workstation.
 type clusterSite struct {
 	root            *testing.T // the top-level test; machines are tied to it, to outlive the subtest that starts them
-	lab             lab
+	lab             lab        // the test's folder, with the hosts' base image, the source code and the packages
 	cluster         *kubelab.Cluster
 	edges           []*host
 	workstation     *host
-	databaseAddress string // "IP:port" of the LoadBalancer Service "db" in the first cluster
+	databaseAddress string // "IP:port" of the LoadBalancer Service "db", before the cluster is rebuilt
 }
 
 // TestTheLifeOfACluster installs headgate in front of a real cluster, and then causes the failures and changes that such a cluster
@@ -75,8 +75,8 @@ func TestTheLifeOfACluster(t *testing.T) {
 // All machines are in 10.77.0.0/24, and the numbers passed to newHost are the last octets of their addresses.
 func newClusterSite(t *testing.T) *clusterSite {
 	s := &clusterSite{root: t, lab: currentLab()}
-	s.lab.indexRepository(t) // writes the index of the local apt repository
-	product.Must(t, makeBridge())
+	s.lab.indexRepository(t)      // writes the index of the local apt repository
+	product.Must(t, makeBridge()) // the bridge is the LAN of all machines
 	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
 	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo")
 	s.cluster = kubelab.New(t, kubelab.Config{Release: *kubernetesRelease, Servers: 1, Nodes: 2})
@@ -84,11 +84,12 @@ func newClusterSite(t *testing.T) *clusterSite {
 	s.edges = []*host{newHost(t, s.lab, "edge1", 11), newHost(t, s.lab, "edge2", 12)}
 	s.workstation = newHost(t, s.lab, "desk", 100)
 
+	// serverAddress is the test process's own address on the LAN, where it serves the fake Let's Encrypt.
 	hostsFile := fmt.Sprintf("127.0.0.1 localhost\n%s edge1\n%s edge2\n%s shop.example.com\n%s %s\n",
 		s.edges[0].address, s.edges[1].address, applicationVIP, serverAddress, letsEncryptHost)
 	s.workstation.write(t, "/etc/hosts", hostsFile)
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
-	s.workstation.write(t, "/root/.curlrc", "insecure\n") // quickStart checks the issuer instead
+	s.workstation.write(t, "/root/.curlrc", "insecure\n") // curl need not verify the shop's certificate, because quickStart checks its issuer
 	// Copy the headgate package and kubectl into the workstation's file system.
 	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
 		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
@@ -114,8 +115,8 @@ func startFakeLetsEncrypt(t *testing.T) string {
 	pebble.ServeNames(t, serverAddress+":53", applicationVIP) // a DNS server for Pebble, which resolves every name to the VIP
 	const noShortLivedProfile = 0
 	ca := pebble.New(serverAddress+":53", noShortLivedProfile)
-	root := product.Issue(t, nil, "Test CA")
-	certificate := product.Issue(t, root, letsEncryptHost, letsEncryptHost)
+	root := product.Issue(t, nil, "Test CA")                                // self-signed
+	certificate := product.Issue(t, root, letsEncryptHost, letsEncryptHost) // the common name, and the DNS name
 	listener, err := tls.Listen("tcp", serverAddress+":443", &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	product.Must(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -127,7 +128,7 @@ func startFakeLetsEncrypt(t *testing.T) string {
 	return string(product.CertificatePEM(root))
 }
 
-// runOnWorkstation runs commands on the workstation.
+// runOnWorkstation runs a bash script as root on the workstation, and returns its output. The test fails if any command fails.
 func (s *clusterSite) runOnWorkstation(t *testing.T, commands string) string {
 	t.Helper()
 	s.workstation.write(t, "/root/commands", commands)
@@ -228,6 +229,7 @@ func (s *clusterSite) awaitShop(t *testing.T) {
 // quickStart runs the commands of the quick start guide, with its example subnet replaced by the test network.
 func (s *clusterSite) quickStart(t *testing.T) {
 	blocks, _ := markdown.Split(product.Read(t, s.lab.source()+"/docs/start/quick-start.md"))
+	// The guide's first code block has all the commands.
 	s.runOnWorkstation(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
 	s.awaitShop(t)
 	// Wait until the shop presents a certificate from the fake Let's Encrypt.

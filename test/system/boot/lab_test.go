@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 		os.Exit(2)
 	}
 	if os.Getenv(labDirEnv) != "" {
-		apiserver.Main(m) // this is a child process of runInOwnProcess; Main does not return
+		apiserver.Main(m) // this is a child process of runInOwnProcess; Main runs the test with support for API servers, and exits
 	}
 	os.Exit(prepareAndRun(m))
 }
@@ -91,7 +91,8 @@ func runInOwnProcess(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The child gets its own package repository, made of hard links. It shares the base image (tree) and the source through symlinks.
+	// The child's lab gets its own package repository, made of hard links. It shares the base image (the folder "tree"), the program nfpm and
+	// the source through symlinks.
 	if err := shell(t.Context(), baseLab.dir, `cp -al repo "$1" && cp -P tree nfpm "$1" && ln -s ../source "$1"`, labDir); err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +208,7 @@ func (l lab) indexRepository(t *testing.T) {
 	}
 }
 
-// eventually is netns.Eventually for conditions that run commands on a host.
+// eventually waits until condition is true, and fails the test after the timeout. It is for conditions that run commands on a host.
 func eventually(t *testing.T, timeout time.Duration, description string, condition func() bool) {
 	t.Helper()
 	netns.Eventually(t, timeout, description, func() bool {

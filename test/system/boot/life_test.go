@@ -91,7 +91,7 @@ func (l *hostLifecycle) testInstall(t *testing.T) {
 			t.Errorf("port %s: %v", port, err)
 		}
 	}
-	l.mustRun(t, "systemctl start nginx") // the package keeps the distribution's unit from starting
+	l.mustRun(t, "systemctl start nginx") // the command succeeds, but the package keeps the distribution's unit from starting
 	if s := l.unitState(t, "nginx"); s != "inactive" {
 		t.Errorf("the distribution's nginx is %s after a start: it would take our ports", s)
 	}
@@ -129,6 +129,7 @@ func (l *hostLifecycle) testFirstStart(t *testing.T) {
 	l.mustRun(t, "systemctl enable --now headgate")
 	awaitServing(t, l.address, bootTimeout)
 	t.Logf("served %s after the start", time.Since(start).Round(time.Millisecond))
+	// The daemon reports the revision of its configuration to systemd.
 	if s := l.mustRun(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "revision") {
 		t.Errorf("systemctl status says %q", s)
 	}
@@ -163,7 +164,7 @@ func (l *hostLifecycle) testDoctor(t *testing.T) {
 			strings.HasPrefix(line, "warn  limits ")
 		causedByDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers")
 		if strings.HasPrefix(line, "warn") && !causedByTestSetup && !causedByDebian12 {
-			t.Errorf("on a host that serves doctor finds:\n%s", out)
+			t.Errorf("doctor has a warning for a healthy host:\n%s", out)
 			break
 		}
 	}
@@ -198,7 +199,7 @@ func (l *hostLifecycle) testHardening(t *testing.T) {
 			t.Errorf("%s has exposure %s, at most %.1f is wanted", reportedUnit, scoreText, maxScore)
 		}
 	}
-	// ps truncates a long user name and appends "+".
+	// nginx's master must run as the proxy's user. ps truncates a long user name and appends "+", so compare only the prefix.
 	user := strings.TrimSpace(l.mustRun(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`))
 	if !strings.HasPrefix("headgate-proxy", strings.TrimSuffix(user, "+")) {
 		t.Errorf("nginx's master runs as %q", user)
@@ -252,6 +253,7 @@ func (l *hostLifecycle) testDaemonDies(t *testing.T) {
 
 // testDaemonHangs freezes the daemon. systemd's watchdog must restart it, and the journal must contain a goroutine dump.
 func (l *hostLifecycle) testDaemonHangs(t *testing.T) {
+	// Shorten the watchdog's timeout for this test.
 	const dropInFile = "/run/systemd/system/headgate.service.d/watchdog.conf"
 	l.mustRun(t, "mkdir -p "+filepath.Dir(dropInFile)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+dropInFile+
 		" && systemctl daemon-reload && systemctl restart headgate")
@@ -336,6 +338,7 @@ func (l *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
 				t.Error("nginx or the stream process was restarted")
 			}
 		})
+		// Remove the copy that dpkg leaves when it keeps the edited file instead of the old package's conffile.
 		l.mustRun(t, "rm -f "+configFile+".dpkg-dist")
 		assertLargeUploadWorks(t, l.address)
 	}
@@ -470,6 +473,7 @@ func (l *hostLifecycle) testRemoveAndPurge(t *testing.T) {
 func (h *host) purge(t *testing.T) {
 	t.Helper()
 	h.apt(t, "purge headgate")
+	// List the files (outside the repository and apt's caches), the users and the groups that still have headgate's name.
 	left := h.mustRun(t, `find / -xdev -name '*headgate*' -not -path '/proc/*' -not -path '/repo/*' -not -path '/var/lib/apt/*' `+
 		`-not -path '/var/cache/apt/*' -not -path '/sys/*'; find /run -name '*headgate*'; `+
 		`getent passwd headgate headgate-proxy; getent group headgate headgate-proxy; true`)

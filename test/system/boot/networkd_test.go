@@ -9,6 +9,7 @@ import (
 // testNetworkdReconfigure makes systemd-networkd reconfigure the interface of the host that holds the virtual IP address (VIP).
 // networkd then removes addresses that it does not manage, including the VIP. The kernel notifies headgate-vip, which must add the
 // address again. No request may fail, and the VIP must not move to the other host.
+//
 // A pair is two booted hosts that share the VIP, sharedAddress, on their interface host0. The first host normally holds it.
 func (p *pair) testNetworkdReconfigure(t *testing.T) {
 	owner := p.hosts[0]
@@ -23,7 +24,7 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 	} {
 		p.awaitOwner(t, owner)
 		clients := startLoad(t, sharedAddress)
-		clients.awaitRequests(t, loadWorkers)
+		clients.awaitRequests(t, loadWorkers) // waits for as many requests as there are clients, so that the load is running
 		removalsBefore, activationsBefore := owner.countAddressRemovals(t), owner.countVIPActivations(t)
 		expectRemoval := strings.HasPrefix(tc.name, "networkctl") // only the two reconfigure cases must remove the VIP
 		removalCount := 0
@@ -31,7 +32,7 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 		for range 4 {
 			owner.mustRun(t, tc.script)
 			owner.awaitOutput(t, "networkctl status host0", "State: routable (configured)")
-			clients.awaitRequests(t, requestsAfterEvent)
+			clients.awaitRequests(t, requestsAfterEvent) // one more second of load
 			removalCount = owner.countAddressRemovals(t) - removalsBefore
 			if removalCount > 0 || !expectRemoval {
 				break
@@ -45,8 +46,8 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 		if expectRemoval && removalCount == 0 {
 			t.Errorf("%s: networkd never removed the VIP, so this case tested nothing", tc.name)
 		}
-		if now := owner.countVIPActivations(t); now != activationsBefore {
-			t.Errorf("%s: the VIP moved: its process became active %d times, %d before", tc.name, now, activationsBefore)
+		if activations := owner.countVIPActivations(t); activations != activationsBefore {
+			t.Errorf("%s: the VIP moved: its process became active %d times, %d before", tc.name, activations, activationsBefore)
 		}
 	}
 }

@@ -80,8 +80,9 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 		if !strings.Contains(line, "master process "+want+" ") {
 			t.Errorf("%q runs, want %s", line, want)
 		}
-		assertLargeUploadWorks(t, h.address)
+		assertLargeUploadWorks(t, h.address) // the proxy must work, too
 	}
+	// assertNoLossDuring runs the function under load, and checks that no request fails.
 	assertNoLossDuring(t, h.address, "install of OpenResty", func() { h.apt(t, "install openresty") })
 	if s := h.unitState(t, "openresty"); s != "inactive" {
 		t.Errorf("openresty.service is %s: it would take our ports", s)
@@ -108,7 +109,7 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 		t.Errorf("doctor does not say which proxy runs, and why:\n%s", out)
 	}
 
-	l.addNewerVersion(t, "openresty")
+	l.addNewerVersion(t, "openresty") // adds a copy of the package with a higher version to the repository
 	l.indexRepository(t)
 	h.assertProxyReplaced(t, "an update of OpenResty", func() { h.apt(t, "install --only-upgrade openresty") })
 	assertProxyBinary(openResty)

@@ -34,6 +34,7 @@ func TestVersionIsHigherThanAllReleases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// releases maps the tag of each earlier release to the build of it that the upgrade tests use.
 	for tag, build := range releases {
 		// A build from git has the version RELEASE+COMMIT_COUNT.gHASH. For the tag "0.3", build.version is "0.3.0+1319.g97204fd18995".
 		// Even a build with a much higher commit count must sort below the current release.

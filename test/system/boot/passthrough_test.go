@@ -55,7 +55,7 @@ func startTLSBackend(t *testing.T) *httptest.Server {
 
 // testTLSPassthrough checks that passthrough works with the installed systemd units.
 // nginx (headgate-proxy) passes the client's socket to the TCP proxy (headgate-stream), which the sandboxes of both units must allow.
-// This is a step of TestTheLifeOfAHost. l has the booted host, its cluster, and the server from startTLSBackend.
+// This is a step of TestTheLifeOfAHost. The receiver l holds the booted host, its cluster, and the server from startTLSBackend.
 func (l *hostLifecycle) testTLSPassthrough(t *testing.T) {
 	l.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, l.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
 	l.awaitPassthrough(t)

@@ -42,7 +42,7 @@ func (l *hostLifecycle) testBasicAuth(t *testing.T) {
 	clients := &traffic{Generator: load.StartClients(t.Context(), authenticatedLoad)}
 	l.mustRun(t, "systemctl restart headgate")
 	l.awaitReady(t)
-	clients.awaitRequests(t, 100)
+	clients.awaitRequests(t, 100) // half a second of further load after the restart
 	if failed := clients.stop(t, "restart of the daemon"); failed > 0 {
 		t.Errorf("%d requests with the right password failed", failed)
 	}

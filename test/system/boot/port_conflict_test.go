@@ -16,8 +16,8 @@ func TestNginxAlreadyRunning(t *testing.T) {
 		return // a child process with its own network namespace has run the rest of this test
 	}
 	l := currentLab()
-	l.indexRepository(t) // prepares the local apt repository from which the host installs its packages
-	startBackend(t)
+	l.indexRepository(t)            // prepares the local apt repository from which the host installs its packages
+	startBackend(t)                 // the application behind the Ingress in shopManifests
 	h := newHost(t, l, "edge7", 27) // boots a Debian host with the address 10.77.0.27
 	h.apt(t, "install nginx")
 	if s := h.unitState(t, "nginx"); s != "active" {
@@ -46,6 +46,7 @@ func TestNginxAlreadyRunning(t *testing.T) {
 			lastOutput, _ = h.run(t.Context(), "sh", "-c", command+" 2>&1")
 			return strings.Contains(lastOutput, conflictMessage) && strings.Contains(lastOutput, ", unit nginx.service)")
 		})
+		// systemd's status text is a single line, and need not include the fix.
 		if diagnostic != "systemctl status" && !strings.Contains(lastOutput, fixCommand) {
 			t.Errorf("%s does not say how to free the port:\n%s", diagnostic, lastOutput)
 		}

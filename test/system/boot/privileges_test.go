@@ -17,9 +17,9 @@ const nginxWrapper = `#!/bin/bash
 exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
 `
 
-// testRootCommandsDropPrivileges runs headgate's commands as root. They must run nginx only as the unprivileged users headgate (the
-// daemon's) and headgate-proxy (nginx's), and large uploads, which need nginx's temporary folders, must keep working afterwards.
-// The test also checks that neither user can gain privileges by planting a binary or a symlink.
+// testRootCommandsDropPrivileges runs headgate's commands as root. They must run nginx only as an unprivileged user: either headgate, the
+// daemon's user, or headgate-proxy, nginx's user. Large uploads need nginx's temporary folders, and must keep working afterwards. The test
+// also checks that neither user can gain privileges by planting a binary or a symlink.
 func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	t.Helper()
 	assertLargeUploadWorks(t, h.address)
@@ -53,8 +53,8 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 		assertLargeUploadWorks(t, h.address)
 	}
 
-	// While headgate.yaml is invalid, commands fall back to a copy of the last valid configuration. The daemon's user can write that
-	// copy, and could point proxy.binary to any program. That program must never run as root.
+	// While headgate.yaml is invalid, commands fall back to a copy of the last valid configuration. The daemon's user can write that copy, and
+	// could point proxy.binary to any program, here another copy of the wrapper. That program must never run as root.
 	validConfig, fallbackConfig := h.read(t, "/etc/headgate/headgate.yaml"), h.read(t, "/var/lib/headgate/headgate.yaml")
 	h.write(t, "/var/lib/headgate/headgate.yaml", fallbackConfig+"\nproxy: {binary: /var/lib/headgate/nginx}\n")
 	h.mustRun(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")
@@ -81,7 +81,8 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	h.mustRun(t, "headgate proxy repair && headgate doctor")
 	assertLargeUploadWorks(t, h.address)
 
-	// A reload must not follow a symlink that the proxy's user has created.
+	// A reload must not follow a symlink that the proxy's user has created. Here the link replaces a file that the daemon opens, and points to
+	// a file "marker", which must not be created.
 	h.mustRun(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
 		"ln -sf /var/lib/headgate/marker /run/headgate/proxy/errors.queue")
 	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\ngzip: {enabled: true}\n") // a change that makes nginx reload

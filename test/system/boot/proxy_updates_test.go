@@ -20,7 +20,7 @@ func (h *host) assertProxyReplaced(t *testing.T, event string, update func()) {
 		update()
 		eventually(t, bootTimeout, "another nginx after "+event, func() bool {
 			pid := h.mainPID(t, "headgate-proxy")
-			return pid != oldPID && pid != "0" && h.unitState(t, "headgate-proxy") == "active"
+			return pid != oldPID && pid != "0" && h.unitState(t, "headgate-proxy") == "active" // systemd reports 0 if there is no main process
 		})
 	})
 	// The new master must not run code from a deleted, and therefore outdated, file. "r-xp" marks the executable mappings.
@@ -39,12 +39,14 @@ func (h *host) testProxyUpdates(t *testing.T) {
 	webSocket, err := new(net.Dialer).DialContext(t.Context(), "tcp", net.JoinHostPort(h.address, "80"))
 	product.Must(t, err)
 	defer webSocket.Close()
+	// Turn the connection into a WebSocket. The backend echoes what it receives on it.
 	product.Must(t, errors.Join(webSocket.SetDeadline(time.Now().Add(5*bootTimeout)), load.Upgrade(webSocket, hostName)))
 	requireWebSocketOpen := func() { product.Must(t, load.Echo(webSocket, []byte("hello"))) }
 
 	if out := h.mustRun(t, "headgate proxy upgrade 2>&1"); strings.Count(strings.TrimSpace(out), "\n") > 0 {
 		t.Errorf("an upgrade beside an open connection prints more than its result:\n%s", out)
 	}
+	// Reinstalling nginx replaces its binary. apt runs the script at the end, while it still holds its lock.
 	h.write(t, "/root/still-pending", checkUpdatePendingScript)
 	h.assertProxyReplaced(t, "an update of nginx", func() {
 		h.apt(t, "install --reinstall nginx -o 'DPkg::Post-Invoke::=sh /root/still-pending'")

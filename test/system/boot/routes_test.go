@@ -72,7 +72,7 @@ func (h *host) podRoutes(t *testing.T) string {
 // package installed, and with l.address on its interface host0. Its methods mustRun and mustFail run a shell script there.
 func (l *hostLifecycle) awaitRoute(t *testing.T) {
 	t.Helper()
-	want := podCIDR + " via " + nodeAddress + " dev host0 src " + l.address + " metric 4096"
+	want := podCIDR + " via " + nodeAddress + " dev host0 src " + l.address + " metric 4096" // headgate's fixed metric
 	eventually(t, bootTimeout, "the route "+want, func() bool { return l.podRoutes(t) == want })
 }
 
@@ -102,6 +102,7 @@ func (l *hostLifecycle) testPodRoutes(t *testing.T) {
 			l.awaitReady(t)
 		})
 	}
+	// Now let other programs disturb the route. headgate-vip must restore it each time.
 	assertNoLossDuring(t, l.address, "restart of networkd", func() { l.mustRun(t, "systemctl restart systemd-networkd") })
 	for _, script := range []string{
 		"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171",
@@ -114,8 +115,8 @@ func (l *hostLifecycle) testPodRoutes(t *testing.T) {
 }
 
 // testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating a VXLAN device. It stops the daemon, and sends a
-// tunnel route to headgate-vip's socket as the daemon would. The restarted daemon does not want that route, so the device must be
-// removed.
+// tunnel route to headgate-vip's socket as the daemon would. It then starts the daemon again. The daemon does not want that route, so
+// headgate-vip must remove the device.
 func (l *hostLifecycle) testVXLANInSandbox(t *testing.T) {
 	l.mustRun(t, "systemctl stop headgate")
 	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + l.address +

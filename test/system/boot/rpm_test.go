@@ -32,8 +32,8 @@ func TestTheRPMOnAHost(t *testing.T) {
 	if runInOwnProcess(t) { // true in the parent, after a child process with its own network namespace has run the test
 		return
 	}
-	startBackend(t)
-	r := newRPMHost(t, currentLab(), "edge6", 26)
+	startBackend(t)                               // the application behind the Ingress in shopManifests
+	r := newRPMHost(t, currentLab(), "edge6", 26) // the lab is the test's folder, with the base image and the packages
 	runStages(t, []stage{
 		{"install", r.testInstall},
 		{"start", r.testStart},
@@ -45,7 +45,7 @@ func TestTheRPMOnAHost(t *testing.T) {
 
 // TestUpgradeOfTheRPM upgrades from an earlier release to the working tree's version, downgrades, and upgrades again.
 func TestUpgradeOfTheRPM(t *testing.T) {
-	skipUnlessVariants(t, "TestUpgradeOfAPair") // This test repeats that one with another package format, so it needs -variants.
+	skipUnlessVariants(t, "TestUpgradeOfAPair") // This test repeats TestUpgradeOfAPair with rpm instead of deb, so it needs -variants.
 	if runInOwnProcess(t) {
 		return
 	}
@@ -70,10 +70,10 @@ func newRPMHost(t *testing.T, l lab, name string, lastOctet int) *rpmHost {
 	r := &rpmHost{newHost(t, l, name, lastOctet)}
 	r.write(t, "/etc/yum.repos.d/lab.repo", "[lab]\nname=lab\nbaseurl=file:///repo/rpm\ngpgcheck=0\n")
 	r.write(t, "/etc/dnf/vars/releasever", "9\n") // dnf needs an EL version, and cannot detect one on Debian
-	// As on EL, create the folder for GPG keys and run scriptlets in the host's network. Debian 13's rpm isolates them by default.
-	r.mustRun(t, "mkdir -p /etc/pki/rpm-gpg")
+	r.mustRun(t, "mkdir -p /etc/pki/rpm-gpg")     // EL has this folder for GPG keys
+	// As on EL, run the packages' scriptlets in the host's network namespace. Debian 13's rpm isolates them by default.
 	r.write(t, "/etc/rpm/macros.transaction_unshare", "%__transaction_unshare %{nil}\n")
-	r.write(t, "/etc/rpm/macros.dbpath", "%_dbpath /var/lib/rpm\n") // Debian keeps the database and its lock in the home folder
+	r.write(t, "/etc/rpm/macros.dbpath", "%_dbpath /var/lib/rpm\n") // by default, Debian keeps rpm's database and lock in the home folder
 	return r
 }
 
@@ -144,7 +144,7 @@ func (r *rpmHost) assertNoFailedUnits(t *testing.T) {
 
 // testStart installs the real nginx, writes a configuration, and checks that the host serves.
 func (r *rpmHost) testStart(t *testing.T) {
-	r.apt(t, "install "+proxyPackages)
+	r.apt(t, "install "+proxyPackages) // nginx and its Lua modules
 	if s := r.unitState(t, "nginx"); s != "inactive" {
 		t.Errorf("the distribution's nginx is %s: it would take our ports", s)
 	}
@@ -182,6 +182,7 @@ func (r *rpmHost) testNginxUpgrade(t *testing.T) {
 	if err := shell(t.Context(), r.path("/root"), `"$1" package -f update.yaml -p rpm -t update.rpm`, currentLab().nfpm()); err != nil {
 		t.Fatal(err)
 	}
+	// assertProxyReplaced runs the update under load, and waits until a new nginx master has taken over without a failed request.
 	r.assertProxyReplaced(t, "an update of nginx", func() { r.dnf(t, "install /root/update.rpm") })
 	r.assertNoFailedUnits(t)
 }
@@ -190,7 +191,7 @@ func (r *rpmHost) testNginxUpgrade(t *testing.T) {
 func (r *rpmHost) testRemove(t *testing.T) {
 	edited := r.read(t, "/etc/headgate/headgate.yaml")
 	r.dnf(t, "remove headgate")
-	r.assertStopped(t, "nginx|headgate")
+	r.assertStopped(t, "nginx|headgate") // nothing is served, and no process matches this pattern
 	r.mustRun(t, "! find /etc/systemd/system -name 'headgate*' | grep .")
 	r.mustRun(t, "test ! -e /run/headgate")
 	if kept := r.read(t, "/etc/headgate/headgate.yaml.rpmsave"); kept != edited {
@@ -205,7 +206,8 @@ func (r *rpmHost) testInstallWithOpenResty(t *testing.T) {
 	if r.isInstalled(t, "nginx") || r.isInstalled(t, "nginx-mod-http-lua") {
 		t.Error("nginx came with OpenResty")
 	}
-	r.dnf(t, "remove headgate") // the unedited default configuration must not overwrite the earlier .rpmsave
+	// This removal must not overwrite the .rpmsave that testRemove has left, because the default configuration was not edited.
+	r.dnf(t, "remove headgate")
 	r.mustRun(t, "test ! -e "+configFile+" && grep ^manifests: "+configFile+".rpmsave")
 	r.assertNoFailedUnits(t)
 }

@@ -19,9 +19,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The tests in this file add a LoadBalancer Service and a Gateway to two edge hosts. Each gets its own virtual IP address from an
-// address pool, which consists of these two addresses. The two hosts (a "pair") are Debian systems with systemd in containers. The first
-// host has the higher priority, so it normally owns the addresses. The backend runs in the test process.
+// The tests in this file add a LoadBalancer Service and a Gateway to two edge hosts. The two hosts (a "pair") are Debian systems with
+// systemd in containers. The first host has the higher priority, so it normally owns the addresses. The backend runs in the test process.
+
+// The Service and the Gateway each get their own virtual IP address from an address pool, which consists of these two addresses.
 const (
 	balancerAddress = "10.77.0.110"
 	gatewayAddress  = "10.77.0.111"
@@ -80,6 +81,7 @@ spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [example.com], r
 // kernelStateScript prints the kernel settings that headgate changes in order to forward TCP and UDP Services.
 const kernelStateScript = "nft list tables; ip -4 -o address | cut -d/ -f1; ip rule; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding"
 
+// startUDPEcho runs the backend of the Service's UDP port until the test ends.
 func startUDPEcho(t *testing.T) {
 	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(backendAddress+":8080")))
 	if err != nil {
@@ -241,6 +243,7 @@ func (p *pair) holdRequests(t *testing.T, names ...string) map[string]*http.Resp
 	return open
 }
 
+// finishHeldRequests lets the backend complete the responses of holdRequests, and checks that each arrives in full.
 func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) {
 	t.Helper()
 	p.pod.releaseHeld(t, len(open))
@@ -256,7 +259,8 @@ func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) 
 func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response {
 	t.Helper()
 	open := p.holdRequests(t, "kernel")
-	// The backend reports the connection's source address in this header. Its port identifies the reply direction of the entry.
+	// The backend reports the connection's source address in this header. The conntrack entry has that port as the destination port of its
+	// reply direction.
 	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
 	product.Within(t, bootTimeout, func() error {
 		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")

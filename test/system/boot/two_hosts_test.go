@@ -18,12 +18,12 @@ const failoverTimeout = 10 * time.Second
 
 // pair is two booted hosts that share the VIP. The first host has the higher priority, so it is normally the owner.
 type pair struct {
-	lab   lab
-	pod   *backend
+	lab   lab      // the test's folder, with the hosts' base image and the packages
+	pod   *backend // the application behind the hosts, which runs in the test process
 	hosts [2]*host
 
 	initialKernelState [2]string      // each host's kernel settings before the installation
-	gatewayRoots       *x509.CertPool // verifies the Gateway's certificate; nil until addPool has run
+	gatewayRoots       *x509.CertPool // verifies the Gateway's certificate; nil until a stage has added the address pool and the Gateway
 	router             *viplab.Router // nil unless the hosts announce their addresses over BGP
 }
 
@@ -35,9 +35,9 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 		return
 	}
 	l := currentLab()
-	l.indexRepository(t)
+	l.indexRepository(t) // prepares the local apt repository
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge2", 22), newHost(t, l, "edge3", 23)}}
-	startUDPEcho(t)
+	startUDPEcho(t) // the backend of the LoadBalancer Service's UDP port
 	p.configure(t, newVersion)
 	runStages(t, []stage{
 		{"start", p.testStart},
@@ -59,6 +59,7 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 func (p *pair) configure(t *testing.T, version string) {
 	priorities := [2]int{150, 100}
 	for i, h := range p.hosts {
+		// Record the host's kernel settings and addresses, as soon as its network is up. The last stage compares them after the removal.
 		eventually(t, bootTimeout, "the address of "+h.name, func() bool {
 			p.initialKernelState[i] = h.mustRun(t, kernelStateScript)
 			return strings.Contains(p.initialKernelState[i], h.address)
@@ -80,7 +81,7 @@ func (p *pair) configure(t *testing.T, version string) {
 
 // testStart starts the units on both hosts, and waits until the first host serves the VIP. `headgate doctor` must then pass.
 func (p *pair) testStart(t *testing.T) {
-	// Before the start, doctor may report that the other host is not running yet.
+	// Before the start, doctor must either pass, or fail with the advice to start headgate-vip on the other host.
 	p.hosts[0].mustRun(t,
 		"headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'")
 	for _, h := range p.hosts {
@@ -143,7 +144,7 @@ func (p *pair) testDrain(t *testing.T) {
 // up on exactly one host.
 func (p *pair) testVIPProcessKilled(t *testing.T) {
 	clients := startLoad(t, sharedAddress)
-	clients.awaitRequests(t, loadWorkers)
+	clients.awaitRequests(t, loadWorkers) // loadWorkers is the number of clients; this makes sure that the load is running
 	p.hosts[0].mustRun(t, "systemctl kill --signal=KILL --kill-who=main headgate-vip")
 	awaitServing(t, sharedAddress, failoverTimeout)
 	p.awaitOwner(t, p.hosts[0])
@@ -161,14 +162,16 @@ func (p *pair) testOwnerReboot(t *testing.T) {
 	if clients.newConnectionFailures() > 0 || failed > loadWorkers/2 {
 		t.Errorf("%d requests failed, %d of them on new connections", failed, clients.newConnectionFailures())
 	}
-	p.awaitPoolServedBy(t, p.hosts[0])
+	p.awaitPoolServedBy(t, p.hosts[0]) // the addresses of the pool must come back, too
 }
 
-// testOwnerPowerLoss powers the owner off. An open connection to the LoadBalancer Service must survive the failover.
-// The host then boots without its daemon, so its state may be outdated. It must leave the VIP on the other host until that host is
-// drained, and then serve its last known state.
+// testOwnerPowerLoss powers the first host off. An open connection to the LoadBalancer Service must survive the failover.
+//
+// The first host then boots without its daemon, so its state may be outdated. It must therefore leave the VIP on the second host. Only when
+// the second host is drained must the first host take the VIP, and serve its last known state.
 func (p *pair) testOwnerPowerLoss(t *testing.T) {
 	p.hosts[0].mustRun(t, "systemctl mask --no-reload headgate") // keeps the daemon from starting at the next boot
+	// Start a request that stays open, and wait until its conntrack entry has been copied to the second host.
 	open := p.holdReplicatedConnection(t)
 	clients := startLoad(t, sharedAddress)
 	clients.awaitRequests(t, loadWorkers)
@@ -185,12 +188,13 @@ func (p *pair) testOwnerPowerLoss(t *testing.T) {
 	p.finishHeldRequests(t, open)
 	assertNoLossDuring(t, sharedAddress, "boot of the former owner", func() {
 		p.hosts[0].boot(t, p.lab)
+		// Wait until the second host sees that the first host is back, but has no daemon.
 		p.hosts[1].awaitOutput(t, "headgate vip status -o json || true", `"no-daemon"`)
 		if p.hosts[0].hasVIP(t) {
 			t.Error("the host has taken the VIP back without its daemon")
 		}
 		eventually(t, bootTimeout, "the VIP at "+p.hosts[0].name+" after a drain of its partner", func() bool {
-			_, _ = p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s") // refused until the other host's proxy has started
+			_, _ = p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s") // refused until the first host's proxy has started
 			return p.hosts[0].hasVIP(t) && !p.hosts[1].hasVIP(t)
 		})
 	})

@@ -21,14 +21,15 @@ func TestUpgradeOfAPair(t *testing.T) {
 	if runInOwnProcess(t) { // true in the parent process, after a child process has run the test
 		return
 	}
-	l := currentLab()
-	l.indexRepository(t)
-	// 29 and 30 are the last bytes of the hosts' IP addresses.
+	l := currentLab()    // the test's folder, with the hosts' base image and the packages
+	l.indexRepository(t) // prepares the local apt repository
+	// The hosts get the addresses 10.77.0.29 and 10.77.0.30.
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
-	p.configure(t, oldVersion)
+	p.configure(t, oldVersion) // installs the earlier release on both hosts
 	owner, other := p.hosts[0], p.hosts[1]
 	install := installNewVersionCommand()
+	// These are the two upgrade procedures. %s stands for the command that installs the package.
 	const (
 		withoutDrain = "%s && headgate status --wait"
 		// The wait is short, because the test's connections stay open and drain would otherwise keep waiting for them.
@@ -53,8 +54,8 @@ func TestUpgradeOfAPair(t *testing.T) {
 	})
 }
 
-// hasTCPServices reports whether addPool has run. addPool adds an address pool with a Service and a Gateway, and sets gatewayRoots to
-// the CA of the Gateway's certificate.
+// hasTCPServices reports whether addPool has run. addPool adds an address pool with a LoadBalancer Service and a Gateway. It also sets
+// gatewayRoots, the CA of the Gateway's certificate, so that field shows whether it has run.
 func (p *pair) hasTCPServices() bool { return p.gatewayRoots != nil }
 
 func installNewVersionCommand() string {
@@ -68,14 +69,14 @@ func (p *pair) testOldReleaseServes(t *testing.T) {
 		// Make failure detection slow. A busy machine must not cause a failover, and a fast failover must not hide a broken handover.
 		// The indented lines extend the vip section, with which the file ends.
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
-		// Commands run through systemd, which turns "$$" into "$".
+		// Append a comment to each conffile. Commands run through systemd, which turns "$$" into "$".
 		h.mustRun(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
 		h.mustRun(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
 		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
 	awaitServing(t, sharedAddress, bootTimeout)
 	p.awaitOwner(t, p.hosts[0])
-	// The test flag -from sets release.
+	// release is the test flag -from, which selects the earlier release.
 	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
 		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
 		return
@@ -116,8 +117,9 @@ func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
 	assertLargeUploadWorks(t, h.address)
 }
 
-// startTCPLoad sends requests to a Service that the kernel forwards, and to a TLSRoute that headgate-stream serves. It also holds one
-// request open through each of them and through nginx. The returned function stops the load, and checks that nothing has failed.
+// startTCPLoad sends requests to a Service that the kernel forwards, and to a TLSRoute that headgate-stream serves. It also holds three
+// requests open: through the kernel, through nginx ("HTTP") and through headgate-stream ("TLS"). The returned function stops the load, and
+// checks that nothing has failed.
 func (p *pair) startTCPLoad(t *testing.T) func() {
 	t.Helper()
 	p.awaitPoolServedBy(t, p.hosts[0])
@@ -173,7 +175,8 @@ func (h *host) assertRunsVersion(t *testing.T, version string) {
 	})
 }
 
-// awaitVersion waits until the host is healthy with that version. It polls for an old release, which may lack `headgate status --wait`.
+// awaitVersion waits until the host is healthy with that version. An old release may lack `headgate status --wait`, so for an old release
+// it polls `headgate status` instead.
 func (h *host) awaitVersion(t *testing.T, version string) {
 	t.Helper()
 	h.assertRunsVersion(t, version)

@@ -29,12 +29,13 @@ func debianRootFS(t *testing.T) string {
 // enterDebian makes the host run all later commands in a writable overlay of rootFS, in a separate mount namespace.
 // It also starts D-Bus there, which firewalld needs.
 //
-// The host is a network namespace that simulates a gateway machine. h.run and h.sh run a command in it, with h.commandPrefix prepended,
-// and wait for the result. h.Run starts a named background process, and does not add that prefix.
+// The host is a network namespace that simulates a gateway machine. It has three methods that run a command:
+//   - h.run and h.sh prepend h.commandPrefix to the command, and wait for the result.
+//   - h.Run, with a capital R, starts a named background process, and does not prepend h.commandPrefix.
 func (h *firewalledHost) enterDebian(t *testing.T, rootFS string) {
 	t.Helper()
-	// The script's arguments are a temporary folder ($0), rootFS ($1), the folder with the hosts' files ($2) and the headgate binary ($3).
-	// The loop makes $2 and the binary's directory available in the chroot, under the same paths.
+	// The script's arguments are a temporary folder ($0), rootFS ($1), the parent of the host's folder ($2) and the headgate binary ($3). The
+	// loop makes $2 and the binary's directory available in the chroot, under the same paths.
 	const script = `mount -t tmpfs none "$0"
 		cd "$0"
 		mkdir upper work root
@@ -55,7 +56,7 @@ func (h *firewalledHost) enterDebian(t *testing.T, rootFS string) {
 		}
 		root, _ := os.Readlink("/proc/" + pid + "/root")
 		_, err := os.Stat("/proc/" + pid + "/root/run/dbus/system_bus_socket")
-		return err == nil && root != "/" // before the chroot, the path leads to the test machine's own socket
+		return err == nil && root != "/" // until the process has called chroot, the path leads to the D-Bus socket of the test machine
 	})
 	// Later commands join the namespaces and the root directory of the D-Bus process.
 	h.commandPrefix = []string{"nsenter", "--target", pid, "--net", "--mount", "--root", "--wd", "env", "-i", "PATH=/usr/sbin:/usr/bin"}

@@ -24,6 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// binary is the path of the headgate program, which TestMain builds.
 var binary string
 
 func TestMain(m *testing.M) {
@@ -69,6 +70,7 @@ func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 }
 
 // configure writes headgate.yaml. extraGossipFields is appended to the section "gossip", and must start with a comma unless it is empty.
+// The host is named after its address, so 10.9.0.12 is "h10-9-0-12".
 func (e *edge) configure(t *testing.T, extraGossipFields string, vips ...string) {
 	t.Helper()
 	quoted := `"` + strings.Join(vips, `", "`) + `"`
@@ -162,7 +164,8 @@ func formatLines(lines []doctor.Line) string {
 	return strings.Join(all, "\n")
 }
 
-// lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…".
+// lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…", which so stands for
+// any text.
 func lineMatches(line doctor.Line, pattern string) bool {
 	text := formatLines([]doctor.Line{line})
 	for part := range strings.SplitSeq(pattern, "…") {
@@ -231,7 +234,7 @@ func TestPeerIsNotRunning(t *testing.T) {
 func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	edge1, edge2, _ := newNetwork(t)
 	edge2.startVIPProcess(t)
-	edge1.configure(t, ", cluster: elsewhere", vip4)
+	edge1.configure(t, ", cluster: elsewhere", vip4) // "cluster" is another name for the key gossip.group
 	assertLines(t, edge1.runDoctor(t, "gossip"),
 		`fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
 
@@ -241,6 +244,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"), "fail read the gossip secret: …no such file… -> headgate gossip genkey --out "+key)
+	// Give edge1 a key that edge2 does not have.
 	secret := gossip.NewSecret()
 	if err := gossip.WriteSecretFile(key, secret); err != nil {
 		t.Fatal(err)
@@ -276,6 +280,7 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 
 func TestVIPsThatCannotWork(t *testing.T) {
 	edge1, _, _ := newNetwork(t)
+	// Neither VIP is in the LAN's network. That is a fault only for the first, because the second has a prefix length of its own.
 	edge1.configure(t, "", "192.0.2.10", "198.51.100.7/24")
 	assertLines(t, edge1.runDoctor(t, "vip"),
 		"fail 192.0.2.10 is in no network of eth0 (IPv4: 10.9.0.0/24)… -> write an address of the interface's network",

@@ -29,8 +29,8 @@ import (
 //   - 192.0.2.120 and 2001:db8::78 (120 in hexadecimal) are the addresses of the TCP Services.
 //   - 192.0.2.50 is the pod, and 192.0.2.200 is the client.
 //
-// viplab.Service takes the protocol, the address, the port, and the numbers of the pods. A host's Daemon(t) is a stand-in for the daemon,
-// which tells the VIP process which services to forward.
+// viplab.Service takes the protocol, the address, the port, and the numbers of the pods. The hosts run no real daemon. Instead, the test
+// calls h.Daemon(t).Set to tell a host's VIP process which services to forward.
 
 // firewall is a real firewall implementation that a test can turn on.
 type firewall struct {
@@ -44,7 +44,7 @@ func firewalls() []firewall {
 	script := func(text string) func(*firewalledHost, *testing.T) {
 		return func(h *firewalledHost, t *testing.T) { h.sh(t, text) }
 	}
-	// The script takes the variant of iptables, and the arguments that block all remaining input.
+	// The script takes the variant of iptables (legacy or nft), and the arguments of the command that blocks all remaining input.
 	const iptables = `for i in iptables-%[1]s ip6tables-%[1]s; do
 		$i -A INPUT -i lo -j ACCEPT; $i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; $i -A INPUT -p 58 -j ACCEPT
 		$i %s; $i -P FORWARD DROP; done`
@@ -64,8 +64,8 @@ func firewalls() []firewall {
 // By default, each scenario uses one firewall. `make test-matrix` runs every combination.
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
-	product.DependOnSources(t, "vip")
-	proxy := viplab.GenerateProxy(t, binary)
+	product.DependOnSources(t, "vip")        // makes Go's test cache notice changes to the binary's sources
+	proxy := viplab.GenerateProxy(t, binary) // nginx's configuration, which all hosts share
 	run := func(name string, test func(*testing.T)) {
 		t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 	}
@@ -124,6 +124,7 @@ func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []
 		lines = slices.DeleteFunc(report.Lines, func(line doctor.Line) bool {
 			return !slices.Contains([]string{"gossip", "ports", "vip", "forwarding"}, line.Area)
 		})
+		// missing is true if a required pattern matches no line. unwanted is true if a failure matches no pattern.
 		missing := slices.ContainsFunc(patterns, func(pattern string) bool {
 			return !strings.HasPrefix(pattern, "?") && !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) })
 		})
@@ -142,7 +143,8 @@ func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []
 	}
 }
 
-// applyFixes runs the fix of each line that matches the pattern, after removing the prose around the shell command.
+// applyFixes runs the fix of each line that matches the pattern, after removing the prose around the shell command. A fix can look like
+// "COMMAND, and add that …" or like "… with the firewall of this one: COMMAND".
 func (h *firewalledHost) applyFixes(t *testing.T, lines []doctor.Line, pattern string) {
 	t.Helper()
 	for _, line := range lines {
@@ -170,7 +172,7 @@ func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *s
 	for i, h := range s.Hosts {
 		// The timeouts are long, so that a busy machine does not cause a failover.
 		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s",
-			fmt.Sprint("priority: ", 200-i))
+			fmt.Sprint("priority: ", 200-i)) // host a has the higher priority
 		s.hosts = append(s.hosts, &firewalledHost{Host: h})
 		if fw.needsDebian {
 			s.hosts[i].enterDebian(t, debianRootFS(t))
@@ -229,9 +231,10 @@ func (s *site) requireAllBlocked(t *testing.T) {
 // must open the ports between the edge hosts (7946 to 7948) only for the other host.
 func testFirewallOnOwner(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
+	// The "4 more" are the public ports: port 80 of the VIP and port 5000 of the Services, each for IPv4 and IPv6.
 	const healthy = "ok b has connected to a at 192.0.2.1:80, 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948 and 4 more"
 	a.awaitDoctor(t, healthy, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948")
-	s.enable(a, t)
+	s.enable(a, t) // turns the site's firewall on
 	s.requireAllBlocked(t)
 	b.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947…on a: …TCP and UDP ports 7946 and 7947 and TCP port 7948",
 		"fail b cannot connect to 192.0.2.100:80, 192.0.2.120:5000, …which a serves -> headgate doctor on a")
@@ -239,7 +242,7 @@ func testFirewallOnOwner(t *testing.T, s *site) {
 		"fail b cannot connect to 192.0.2.100:80, [2001:db8::100]:80…although this host listens",
 		"fail b cannot connect to 192.0.2.120:5000…a firewall of this host drops…IPv4",
 		"fail b cannot connect to [2001:db8::78]:5000…a firewall of this host drops…IPv6")
-	a.applyFixes(t, lines, "fail ")
+	a.applyFixes(t, lines, "fail ") // the fixes of all failures
 	s.awaitAllReachable(t)
 	text := formatLines(a.awaitDoctor(t, healthy))
 	if strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
@@ -272,17 +275,19 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	if strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
 		t.Errorf("b advises an outage:\n%s", text)
 	}
+	// Both hosts have the same firewall, so the fix that b has printed works on both.
 	a.applyFixes(t, lines, unreachable)
 	b.applyFixes(t, lines, unreachable)
 	s.AwaitSettled(t)
 
-	// doctor must report the closed ports of the standby host, before a failover turns them into an outage.
+	// Only the ports between the hosts are open now. doctor must report that b's public ports are closed, although b is only the standby.
+	// Otherwise a failover would turn them into an outage.
 	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
 	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948",
 		"fail …which a serves")
 	b.applyFixes(t, lines, listener)
 	b.applyFixes(t, lines, forwarding)
-	a.StopVIP(t)
+	a.StopVIP(t) // causes a failover to b
 	s.awaitAllReachable(t)
 }
 
@@ -295,7 +300,8 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 		s.requireAllBlocked(t)
 		stats, err := a.Daemon(t).FetchStats(t.Context())
 		status := a.Status(t).Services
-		if s.name == "iptables-legacy" { // only doctor can read these rules, so the status just counts the drops
+		// s.name is the firewall's name. Only doctor can read the rules of iptables-legacy, so the status just counts the drops.
+		if s.name == "iptables-legacy" {
 			return status.Blocked > 0
 		}
 		return err == nil && len(status.Unserved) == 2 && strings.Contains(stats[s.services[0].Key].Error, "a firewall of this host drops")
@@ -308,7 +314,7 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	}
 	a.awaitDoctor(t, "ok no forward chain")
 
-	// A rule that bans one client must not appear as a problem in the status, even if no other client connects.
+	// A rule that bans one client, here the test's client, must not appear as a problem in the status, even if no other client connects.
 	outsideChroot := &firewalledHost{Host: a.Host}
 	outsideChroot.sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
 		"add rule inet ban c ip saddr 192.0.2.200 drop'")
@@ -329,11 +335,13 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		return viplab.Service(model.TCP, viplab.Address4(120), port, pods...)
 	}
 	const pod = 50
+	// One service for each special case, on the ports 1 to 5.
 	restricted := service(1, pod)
 	withoutPods := service(2)
 	podRefuses := service(3, pod)
 	withoutListener := service(4)
 	onlyAtA := service(5, pod)
+	// Only the client may connect to the restricted service, so host b may not.
 	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(viplab.Address4(200), 32)}
 	podRefuses.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(pod), 9) // The pod does not listen on port 9.
 	withoutListener.Local = true                                              // a local process should serve this port, but none does
@@ -343,6 +351,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	}
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(append(all, onlyAtA)...))
 	b.Daemon(t).Set(t.Context(), viplab.DesiredState(all...))
+	// The "104 more" include the 100 ports above.
 	a.awaitDoctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
@@ -352,7 +361,8 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
-	// Drop untracked outgoing packets, which direct server return needs. doctor must now suggest that as a possible cause.
+	// Drop untracked outgoing packets. With direct server return, the edge host sends such packets, so doctor must now suggest the firewall as
+	// a possible cause of the refused connection.
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+
@@ -360,7 +370,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	a.sh(t, "nft delete table inet own")
 
 	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
-	s.Serve(t, s.services...)
+	s.Serve(t, s.services...) // both hosts go back to the two original services
 	a.SendCommand(t, "drain", vipclient.Order{})
 	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))
 	if strings.Contains(text, "does not own it") {

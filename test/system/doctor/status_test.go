@@ -28,8 +28,9 @@ const (
 	// longWaitFlag is for waits that must succeed, however busy the machine is.
 	longWaitFlag = "--wait=5m"
 
-	// manifestsTemplate takes two ports. The first is a LoadBalancer port, which the kernel forwards. The second uses the PROXY protocol,
-	// so headgate's TCP proxy (the stream process) serves it. The Ingress deliberately references a missing Service.
+	// manifestsTemplate takes two ports. The first is the port of a LoadBalancer Service, which the kernel forwards. The second is declared in
+	// the ConfigMap "tcp" with the PROXY protocol, so headgate's TCP proxy (the stream process) serves it. The Ingress deliberately references
+	// a missing Service.
 	manifestsTemplate = `
 apiVersion: v1
 kind: Service
@@ -69,13 +70,14 @@ spec:
 // host is an edge host for all four of headgate's processes: the daemon, nginx, the stream process, and the VIP process, which manages
 // virtual IP addresses and the kernel's forwarding rules.
 type host struct {
-	*product.Gateway
-	*netns.Namespace
-	client *netns.Namespace // another machine on the LAN, which also acts as the pod
+	*product.Gateway                  // the daemon, with its configuration file and its folder of manifests
+	*netns.Namespace                  // the host's network
+	client           *netns.Namespace // another machine on the LAN, which also acts as the pod
 }
 
 func newHost(t *testing.T) host {
 	t.Helper()
+	// NewGateway adds this YAML to a default configuration for tests.
 	h := host{Namespace: labhost.NewEdge(t, "edge").Namespace, client: netns.New(t), Gateway: product.NewGateway(t, `
 vip: {realtime: false, metricsListen: "", proxyTimeout: 5s}
 loadBalancer: {pools: [{name: lan, addresses: [10.9.0.20/32]}]}
@@ -83,6 +85,7 @@ compat: {ingressNginx: {tcpServices: default/tcp}}`)}
 	lan := netns.NewLAN(t)
 	lan.Join(t, h.Namespace, iface, netip.MustParsePrefix("10.9.0.11/24"))
 	lan.Join(t, h.client, iface, netip.MustParsePrefix("10.9.0.50/24"))
+	// The pod only has to accept connections.
 	var listener net.Listener
 	must(t, h.client.Do(func() (err error) {
 		listener, err = net.Listen("tcp", podAddress)
@@ -179,6 +182,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 
 	t.Log("the kernel refuses the table")
 	release := h.occupyNFTable(t)
+	// Start the VIP process in the host's network namespace.
 	product.RunWith(t, h.Namespace.Start, exec.Command(binary, "vip", "run", "--config", h.Config), t.TempDir())
 	const refused = "the kernel does not have the TCP and UDP services"
 	h.awaitDegraded(t, refused)
@@ -209,7 +213,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h.runAndExpect(t, "status "+longWaitFlag, 0)
 
 	t.Log("the host could not hold its address")
-	h.Down(t, iface)
+	h.Down(t, iface) // takes the host's network interface down
 	h.awaitDegraded(t, "has no owner")
 	h.Up(t, iface)
 	h.runAndExpect(t, "status "+longWaitFlag, 0)

@@ -2,7 +2,7 @@
 // node unchanged, so the pod sees the client IP and replies directly.
 //
 // The simulated nodes translate the Service's address to their pod, as kube-proxy would. test/system/cni uses the real kube-proxy.
-// A node is identified by the last part of its IP addresses, such as 50.
+// A node is identified by the last part of its IP addresses, such as 50. A flow is a TCP connection or a UDP session with a pod.
 package dsr
 
 import (
@@ -71,6 +71,7 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 		t.Logf("IPVS is not tested: %v", err)
 		return
 	}
+	// These two settings are strictARP: the node does not answer or send ARP for the addresses on its loopback interface.
 	node.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	node.Sysctl(t, "net/ipv4/conf/all/arp_announce", "2")
 	rules := ""
@@ -82,9 +83,11 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 				netip.AddrPortFrom(pod, viplab.PodPort))
 		}
 	}
+	// Remove the nftables rules of addNodes, and load the IPVS rules in their place.
 	shell(t, node, "nft flush chain inet node in; ipvsadm --restore <<END\n%sEND", rules)
 }
 
+// shell formats a script as fmt.Sprintf does, runs it in the namespace n, and returns its output.
 func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string {
 	t.Helper()
 	out, err := n.Shell(fmt.Sprintf(format, args...))

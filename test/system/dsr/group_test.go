@@ -17,9 +17,14 @@ import (
 	"headgate/vip/nat"
 )
 
-// This file tests direct server return (DSR) with two edge hosts, a and b. The numbers 50 to 53 identify Kubernetes nodes.
-// dsrServices(nodes...) returns four services: TCP and UDP over IPv4, then TCP and UDP over IPv6.
-// lab.Serve gives the services to both hosts, and h.Daemon(t).Set to only one. A host's verdict says whether a service can use DSR.
+// This file tests direct server return (DSR) with two edge hosts, a and b. The numbers 50 to 53 identify Kubernetes nodes. A flow is a TCP
+// connection or a UDP session with a pod. The tests use these helpers:
+//   - dsrServices(nodes...) returns four services with pods on these nodes: TCP and UDP over IPv4, then TCP and UDP over IPv6.
+//     Without nodes, it is used only for the services' addresses.
+//   - lab.Serve gives services to both hosts, and h.Daemon(t).Set gives them to only one.
+//   - h.Daemon(t).Verdicts says for each service whether the host can use DSR, and if not, what the obstacle is.
+//   - openFlows(t, from, n, services...) opens n flows to each service.
+//   - requireFlowsIntact checks that each flow still reaches the same pod.
 
 // The values for the parameter direct of awaitPath.
 const (
@@ -154,6 +159,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("UDP statistics: %+v, want at least 100 connections", udp)
 	}
 
+	// Replace node 50 by the nodes 52 and 53.
 	lab.Serve(t, dsrServices(51, 52, 53)...)
 	awaitPins(t, lab.Hosts, dsrServices()...)
 	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
@@ -204,7 +210,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, natServices...)
 	awaitPath(t, lab, viaNAT)
 	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, flows))
-	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6)
+	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6) // the open DSR connections are pinned to their nodes
 	product.Until(t, "the host without connections knows that the port is in use", func() bool {
 		return b.Daemon(t).Verdicts()[tcpIPv4.Key].InUse
 	})
@@ -212,8 +218,8 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsIntact(t, "another host gets the packets", flows)
 	steerClientTo(t, lab, a)
 
-	// Only host b has an obstacle, a node in another subnet. Host a must report it too.
-	// Without On, a host only tests whether DSR is possible.
+	// Only host b has an obstacle, a node in another subnet. Host a must report it too. With Direct.On set to false, host a does not use DSR,
+	// and only tests whether it is possible.
 	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
 	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
@@ -223,6 +229,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 
 	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
 	clusterIP := netip.MustParseAddr("10.96.0.1")
+	// ipvs returns the services with the current value of clusterIP, which changes below. headgate probes that address with ARP.
 	ipvs := func() []forward.Service {
 		return modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
 	}
@@ -231,6 +238,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, ipvs()...)
 	awaitObstacle(t, a, "set ipvs.strictARP")
 	awaitPath(t, lab, viaNAT)
+	// Turn strictARP on.
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	clusterIP = clusterIP.Next() // a new ClusterIP is probed immediately, so the test need not wait
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))

@@ -19,10 +19,13 @@ import (
 // TestPackets tests the nftables rules for direct server return (DSR) on their own. It starts no headgate process, so it is fast even
 // in an emulator. The client is behind a router, whose route back to the client has a small MTU.
 //
-// The numbers 50 to 52 identify Kubernetes nodes. dsrServices(nodes...) returns four services: TCP and UDP over IPv4 (indexes 0 and
-// 1), then TCP and UDP over IPv6 (2 and 3). A flow is a TCP connection or a UDP session with a pod. openFlows(t, from, n, services...)
-// opens n flows to each service. node.PushTo sends a line from the pod, and flow.Await reads until a wanted line arrives. On UDP, Await
-// repeats its first callback after a silence.
+// The numbers 50 to 52 identify Kubernetes nodes. A flow is a TCP connection or a UDP session with a pod. The test uses these helpers:
+//   - dsrServices(nodes...) returns four services with pods on these nodes: TCP and UDP over IPv4 (indexes 0 and 1), then TCP and UDP
+//     over IPv6 (2 and 3). Without nodes, it is used only for the services' addresses.
+//   - openFlows(t, from, n, services...) opens n flows to each service.
+//   - node.PushTo(flow, line) sends a line from the pod to the client.
+//   - flow.Await(ctx, resend, isWanted) reads until a wanted line arrives. On UDP, it calls resend after a silence.
+//   - shell(t, namespace, format, args...) formats a script and runs it in a network namespace.
 func TestPackets(t *testing.T) {
 	t.Parallel()
 	lab := viplab.New(t, viplab.Config{})
@@ -35,6 +38,8 @@ func TestPackets(t *testing.T) {
 	useIPVS(t, nodes[51].Namespace, 51) // one node behaves like kube-proxy in IPVS mode
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv4, 32))
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv6, 128))
+	// Connect the client to the router. The router's routes to the client have an MTU of 1280, and its ICMPv6 errors are not rate-limited. The
+	// client does not set the Don't Fragment flag.
 	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
 	router.Sysctl(t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
@@ -63,7 +68,8 @@ func TestPackets(t *testing.T) {
 		ReplyPaths: []nat.ReplyPath{{}},                    // the zero value means that all backends can reply to these addresses
 	}
 	file := filepath.Join(t.TempDir(), "settings") // records the sysctls that the rules have changed
-	noYield := func() {}
+	noYield := func() {}                           // the test needs no pauses during long work
+	// applyRules writes the rules for these services on the edge host. Its first call opens `rules`.
 	applyRules := func(services []forward.Service) {
 		t.Helper()
 		err := edge.Do(func() (err error) {
@@ -86,6 +92,7 @@ func TestPackets(t *testing.T) {
 		}
 	}
 
+	// With DSR, each pod must see the client's own address. A connection from the edge host itself comes from the host's address.
 	applyRules(dsrServices(50, 51))
 	flows := openFlows(t, client, 8, dsrServices()...)
 	if at := slices.IndexFunc(flows, func(flow *viplab.Flow) bool { return !podSeesClient(flow) }); at >= 0 {
@@ -98,7 +105,8 @@ func TestPackets(t *testing.T) {
 	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move.
 	// Afterwards, most flows are on another node than their hash would select.
 	movedUDPFlows := slices.DeleteFunc(slices.Clone(flows), func(flow *viplab.Flow) bool { return !isUDP(flow) || nodeOf(flow) != 50 })
-	// Read up to a marker first. A retransmitted request leaves a duplicate response, which would later look like one from node 50.
+	// Before the change, read these UDP flows up to a marker. A retransmitted request may have left a duplicate response from node 50, which
+	// would later look as if the flow had not moved.
 	for _, flow := range movedUDPFlows {
 		push := func() { nodes[50].PushTo(flow, "end") }
 		push()
@@ -116,11 +124,12 @@ func TestPackets(t *testing.T) {
 	}
 	requireFlowsIntact(t, "UDP flows have moved", movedUDPFlows)
 
-	// With an empty flow table, the host must serve a connection by its hash. The table "ring" imitates the rules that, with BGP, pass
-	// packets of unknown connections on to other edge hosts. It drops those packets, so the DSR rules must take them first.
+	// With an empty flow table, the host must still find a connection's node by its hash. These new connections are on the node that their
+	// hash selects, so they must survive.
 	hashedFlows := openFlows(t, client, 2, dsrServices()[0], dsrServices()[2])
-	// The first command creates that table: its early chain marks non-SYN packets, and its late chain drops what is left.
-	// The second command empties the flow maps of both TCP services.
+	// With BGP, further rules pass packets of unknown connections on to other edge hosts, and the DSR rules must take their own packets before
+	// that. The first command creates a table "ring" that imitates those rules: its early chain marks non-SYN packets, and its late chain
+	// drops the packets that DSR has not taken. The second command empties the flow maps of both TCP services.
 	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
@@ -148,14 +157,14 @@ func TestPackets(t *testing.T) {
 		}
 	}
 
-	// All fragments of a datagram must reach the flow's node. The edge host must also not add the Don't Fragment flag (DF, 0x4000) to a
-	// packet, so the nodes drop large UDP packets that have the flag.
+	// All fragments of a datagram must reach the flow's node. Also, the edge host must not add the Don't Fragment flag (DF, 0x4000) to a
+	// packet. To detect that, make the nodes drop large UDP packets that have the flag.
 	for _, node := range nodes {
 		shell(t, node.Namespace, "nft 'add chain inet node df { type filter hook prerouting priority -450; }; "+
 			"add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
 	}
-	sizes := []int{5000}
-	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram tested too.
+	sizes := []int{5000} // a datagram of this size is fragmented
+	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram, of 1000 bytes, tested too.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
 	openFlows(t, client, 1, dsrServices()[1])
@@ -169,6 +178,7 @@ func TestPackets(t *testing.T) {
 		for _, flow := range openFlows(t, client, 2, dsrServices()[1], dsrServices()[3]) {
 			send := func() { _, _ = flow.Write(make([]byte, size)) } // if the write fails, Await fails too
 			send()
+			// The pod's response starts with its own address.
 			if err := flow.Await(t.Context(), send, func(line string) bool { return strings.HasPrefix(line, flow.Pod.String()) }); err != nil {
 				t.Fatalf("%d bytes to %s: %v", size, flow.RemoteAddr(), err)
 			}
@@ -188,7 +198,7 @@ func TestPackets(t *testing.T) {
 	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", file)
 	flows = slices.DeleteFunc(flows, isUDP) // some UDP flows lost their node in the previous step
 	requireFlowsIntact(t, "the rules were saved and loaded", flows)
-	rules.Intact() // detects the reloaded tables, so that the next Apply rewrites them
+	rules.Intact() // called for its side effect: it notices that the tables were replaced, so the next Apply rewrites them
 
 	// Both the administrator's own drop rules and the Service's source ranges must apply to DSR.
 	clientIsBlocked := func() bool {
@@ -211,9 +221,10 @@ func TestPackets(t *testing.T) {
 			s.Sources[0] = netip.PrefixFrom(s.Address.Addr(), 64).Masked()
 		}
 	}))
-	openFlows(t, router, 1, dsrServices()...)
+	openFlows(t, router, 1, dsrServices()...) // the router can still connect
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
+	// The client can neither use its open connection nor make a new one.
 	if flows[0].RoundTrip(ctx) == nil || !clientIsBlocked() {
 		t.Error("a client outside the source ranges is answered")
 	}

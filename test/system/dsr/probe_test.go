@@ -28,8 +28,10 @@ func addSourceGuard(t *testing.T, node, edge *netns.Namespace, edgeNumber int) {
 
 // TestProbes runs the probes with which an edge host checks whether DSR to a node works. It uses real kernels, but no headgate process.
 //
-// There are three probes. Connects opens an ordinary TCP connection to a pod. Answers checks that a node responds for the Service's
-// address, which needs kube-proxy's rules. Delivers checks that a packet with a given source address reaches the node.
+// There are three probes:
+//   - Connects opens an ordinary TCP connection to a pod.
+//   - Answers checks that a node responds for the Service's address, which needs kube-proxy's rules.
+//   - Delivers checks that a packet with a given source address reaches the node.
 func TestProbes(t *testing.T) {
 	t.Parallel()
 	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53 // four nodes, by the last part of their addresses
@@ -44,8 +46,8 @@ func TestProbes(t *testing.T) {
 	addSourceGuard(t, nodes[filtered].Namespace, edge, edgeNumber)
 
 	var prober pathprobe.Prober
-	// expectProbe retries a probe that should succeed, because a busy machine can delay it.
-	// Each probe that should fail follows a similar one that succeeds, which shows that the node is otherwise reachable.
+	// expectProbe runs a probe on the edge host, and checks whether it gets through. It retries a probe that should succeed, because a busy
+	// machine can delay it. Each probe that should fail follows a similar one that succeeds, which shows that the node is otherwise reachable.
 	expectProbe := func(description string, want bool, probe func() (bool, error)) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -63,6 +65,7 @@ func TestProbes(t *testing.T) {
 			return err
 		})
 	}
+	// Run all probes over IPv4 and over IPv6. address turns a machine's number into its IP address.
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
 		edgeIP, clientIP := address(edgeNumber), address(clientNumber)
 		service := netip.AddrPortFrom(serviceIPv6, servicePort)
@@ -92,6 +95,7 @@ func TestProbes(t *testing.T) {
 // FallsBackToNAT is set if the service uses NAT instead.
 func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
+	// awaitFault waits until, on both hosts, the verdict of every service has a fault that contains text, and satisfies isExpected.
 	awaitFault := func(text string, isExpected func(forward.Verdict) bool) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -111,7 +115,7 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, nodes[51].Namespace, "nft flush ruleset")
 	lab.Serve(t, dsrServices(50, 51)...)
 	lab.MoveAllVIPs(t, a)
-	steerClientTo(t, lab, a)
+	steerClientTo(t, lab, a) // the client sends its packets to host a
 	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.FailingNodes) == 1 && !verdict.FallsBackToNAT })
 	flows := openFlows(t, lab.Client, flowsPerService, dsrServices()...)
 	if slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !podSeesClient(f) }) {
@@ -124,6 +128,7 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Serve(t, dsrServices(52, 53)...)
 	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.FallsBackToNAT })
+	// With NAT, the pods see the address of host a.
 	for _, f := range openFlows(t, lab.Client, flowsPerService, dsrServices()...) {
 		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)

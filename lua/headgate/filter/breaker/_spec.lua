@@ -16,7 +16,8 @@ describe("breaker", function()
         hooks.build(conf)
     end)
 
-    -- Start a request. The breaker rejects a request by setting r.backend to an upstream that does not exist.
+    -- Start a request to a backend ("web" by default), and return the request object `r`.
+    -- The breaker rejects a request by setting r.backend to an upstream that does not exist. Otherwise r.backend stays nil.
     local function start_request(backend)
         local r = { route = { backend = backend or "web" } }
         -- The filter calls this method to get the status that the client sees. In these tests, that is the backend's status.
@@ -64,7 +65,7 @@ describe("breaker", function()
         -- Only 5xx counts as a failure. With the 504, three of six requests have failed, which is 50%.
         assert.same({ 500, 404, 200, 200, 502, 504, "wait 30" },
             send_requests(500, 404, 200, 200, 502, 504, 200))
-        assert.equal(200, finish_request(start_request("other"), 200))
+        assert.equal(200, finish_request(start_request("other"), 200)) -- another backend has its own breaker
         assert.same({ breaker_opened_total = 1, breaker_refusals_total = 1 }, pdk.counts) -- the filter's metrics
     end)
 
@@ -79,7 +80,7 @@ describe("breaker", function()
             end
         end
         abort_requests()
-        assert.same({ 200 }, send_requests(200))
+        assert.same({ 200 }, send_requests(200)) -- the aborted requests were no failures, so the breaker is still closed
         hangs = true
         abort_requests()
         assert.same({ "wait 30" }, send_requests(200))
@@ -95,7 +96,7 @@ describe("breaker", function()
     end)
 
     it("obeys a pause that is shortened while it is open", function()
-        send_requests(500, 500, 500, 500)
+        send_requests(500, 500, 500, 500) -- opens the breaker
         conf.pauseMs = 5000
         hooks.build(conf)
         assert.same({ "wait 5" }, send_requests(200))
@@ -104,12 +105,12 @@ describe("breaker", function()
     end)
 
     it("lets one trial decide after each pause", function()
-        send_requests(500, 500, 500, 500)
-        pdk.time = pdk.time + 30
+        send_requests(500, 500, 500, 500) -- opens the breaker
+        pdk.time = pdk.time + 30 -- the pause is over
         local trial = start_request()
         assert.same({ "wait 1" }, send_requests(200)) -- during the trial, other requests get the shortest Retry-After
         assert.equal(500, finish_request(trial, 500))
-        assert.same({ "wait 30" }, send_requests(200))
+        assert.same({ "wait 30" }, send_requests(200)) -- the failed trial has started a new pause
         pdk.time = pdk.time + 30
         finish_request(start_request(), nil) -- a trial that never reaches the backend decides nothing
         -- The next trial succeeds and closes the breaker. A single failure does not open it again.

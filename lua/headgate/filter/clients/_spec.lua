@@ -13,14 +13,14 @@ describe("clients", function()
             entry.policy = "n/p"
         end
         local result = run_filter({ clients = { list = list } }, { objects = lists, country = country })
-        return result.status or 200
+        return result.status or 200 -- the status is nil if the filter has let the request pass
     end
 
     it("admits by address or country, and lets deny win", function()
         assert.equal(200, status(nil, { allow = { addresses = "all" } }))
         assert.equal(403, status(nil, { allow = { addresses = "none" } }))
         assert.equal(200, status("AT", { allow = { addresses = "none", countries = "AT DE" } }))
-        assert.equal(403, status("TD", { allow = { countries = "AT DE" } }))
+        assert.equal(403, status("TD", { allow = { countries = "AT DE" } })) -- "T D" must not match across two codes
         assert.equal(403, status("DE", { allow = { all = true }, deny = { countries = "DE" } }))
     end)
 

@@ -16,7 +16,7 @@ describe("cors", function()
     end)
 
     it("matches the whole origin, even if it is very long", function()
-        -- The filter reads origins of more than 127 bytes in pieces, and this hostname has 182.
+        -- The filter reads origins of more than 127 bytes in pieces. The hostname `long` has 182 bytes, in three labels of 60.
         local parent = ("." .. ("y"):rep(60)):rep(2)
         local long = ("x"):rep(60) .. parent
         local origins = { "https://*.a.test", "https://*" .. parent, "http://" .. long }

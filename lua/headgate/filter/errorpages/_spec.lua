@@ -6,8 +6,8 @@
 local run_filter = require "spec.support.filter"
 
 describe("errorpages", function()
-    -- Send a request to a route that gets its error page for 504 from the upstream "pages". With `standby`, that upstream also replaces a
-    -- backend without endpoints. The request header X-Code tells it the original status.
+    -- Send a request to a route that gets its error page for 504 from the upstream "pages". With `standby`, "pages" also takes the
+    -- requests for a backend without endpoints. The request header X-Code tells "pages" the original status.
     local function send_request(options)
         return run_filter({ error_pages = { upstream = "pages", statuses = "504", standby = true } }, options)
     end
@@ -22,7 +22,7 @@ describe("errorpages", function()
         -- In $headgate_peer, the balancer records a timeout ("t") and then a retry that it refused ("-").
         local result = send_request({ error = 502, var = { headgate_peer = "t-" } })
         assert.same({ "pages", 504 }, { result.backend, result.sent["x-code"] })
-        assert.equal(502, send_request({ error = 502 }).status)
+        assert.equal(502, send_request({ error = 502 }).status) -- without a timeout, it stays a 502, for which the route has no page
     end)
 end)
 
@@ -49,7 +49,7 @@ describe("the pages of a policy", function()
         assert.equal("json", fail_with(503, accepts_json).body) -- 5xx.json wins over 503.html
         -- 404 has no JSON page, so the client gets the HTML page. The unknown placeholder stays unchanged.
         assert.equal("no 404 1 ${other}", fail_with(404, accepts_json).body)
-        assert.is_nil(fail_with(403).body)
+        assert.is_nil(fail_with(403).body) -- 403 is not among the policy's statuses
     end)
 
     it("keep Retry-After, and leave out a request ID that could be markup", function()
@@ -58,6 +58,7 @@ describe("the pages of a policy", function()
     end)
 
     it("have a lower priority than the Service of custom-http-errors", function()
+        -- The annotation custom-http-errors becomes the filter error_pages. Here it covers only 404.
         local function filters() return { error_pages = { upstream = "own", statuses = "404" } } end
         assert.equal("own", fail_with(404, nil, filters()).backend)
         assert.equal("html", fail_with(500, nil, filters()).body)

@@ -69,11 +69,12 @@ describe("the cookies of a login", function()
     end)
 
     it("decrypt only with the same key and purpose", function()
+        -- The second argument is the purpose, a label that is authenticated together with the content.
         local sealed = seal.encrypt(KEY, "use", { a = "b" })
         assert.same({ a = "b" }, seal.decrypt(KEY, "use", sealed))
         assert.is_nil(seal.decrypt(("x"):rep(32), "use", sealed))
         assert.is_nil(seal.decrypt(KEY, "other use", sealed))
-        assert.are_not.equal(sealed, seal.encrypt(KEY, "use", { a = "b" }))
+        assert.are_not.equal(sealed, seal.encrypt(KEY, "use", { a = "b" })) -- encrypting the same content again gives another text
     end)
 
     it("fail to decrypt after any random change", function()
@@ -102,7 +103,7 @@ describe("a session", function()
     sessions.prepare(CONF, MAX_HEADER_BYTES)
     -- A session is the content of the encrypted login cookie. session.claims describes the user, and session.token is the refresh token.
     local now -- the fake clock, in seconds
-    local provider -- the identity provider's endpoints; each is just a name, which is its key in the next two tables
+    local provider -- the identity provider's endpoints; instead of a URL, each has a name, the key in `responses` and `last_requests`
     local real_ngx
     local responses -- the fake provider's response for each endpoint, or nil for a timeout
     local last_requests -- the last request to each endpoint
@@ -136,7 +137,8 @@ describe("a session", function()
         return refresher
     end
 
-    -- Log in on the proxy "one" with the nonce "n". Returns the session, or nil and a failure.
+    -- Log in on the proxy "one", with the tokens in responses.token. The ID token must repeat the nonce "n" of the login.
+    -- Returns the session, or nil and a failure.
     local function login()
         local client = new_proxy("one")
         return client.build_session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
@@ -174,6 +176,7 @@ describe("a session", function()
     after_each(function() _G.ngx = real_ngx end)
 
     it("merges the claims of the ID token and userinfo, and prefers the ID token", function()
+        -- "role" is in both, and "groups" is only in userinfo.
         assert.same({ sub = "ann", iss = "i", role = "admin", groups = { "g" } }, login().claims)
     end)
 
@@ -227,7 +230,7 @@ describe("a session", function()
     end)
 
     -- Advance the clock to session.late, when the refresh is due on every proxy. Return the refreshed session, or nil if it has ended.
-    -- Without the second argument, this uses a new proxy, which has no stored result of an earlier refresh.
+    -- A refresher remembers the results of its refreshes. Without the second argument, this uses a new one, which remembers nothing.
     local function renew(session, refresher)
         now = session.late
         refresher = refresher or new_refresher("one")
@@ -240,14 +243,15 @@ describe("a session", function()
         responses.token.body.refresh_token = "r2"
         assert.equal("r2", renew(session, refresher).token)
         last_requests = {}
+        -- A second request with the old cookie gets the remembered result, without a request to the provider.
         assert.equal("r2", renew(session, refresher).token)
         assert.same({}, last_requests)
     end)
 
     it("loses the claims that userinfo has dropped, also without a new ID token", function()
         local session = login()
-        responses.token.body = { access_token = "a" }
-        responses.userinfo.body = { sub = "ann" }
+        responses.token.body = { access_token = "a" } -- neither a new ID token nor a new refresh token
+        responses.userinfo.body = { sub = "ann" } -- no longer has "groups"
         session = renew(session)
         assert.same({ sub = "ann", iss = "i", role = "admin" }, session.claims)
         assert.equal("r1", session.token)
