@@ -46,7 +46,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	if segment.Failed != 1 || segment.FirstFailure == "" {
 		t.Fatalf("%d failures, of which the first is %q; want one failure with a description", segment.Failed, segment.FirstFailure)
 	}
-	// The two workers could only send two requests during the stall, but about 60 were scheduled.
+	// At 200 requests per second, about 60 requests were scheduled during the stall. The two workers could send only two of them.
 	late := 0
 	for _, latency := range segment.latencies {
 		if latency > stall/4 {
@@ -75,8 +75,8 @@ func TestGapIsTheLongestTimeWithoutASuccess(t *testing.T) {
 	}
 }
 
-// With StartClients, half of the clients use keep-alive, and the others open a new connection for each request.
-// The server rejects requests with "Connection: close". So the failures must be exactly the requests without keep-alive.
+// With StartClients, half of the clients use keep-alive, and the others open a new connection for each request. The test's server rejects
+// every request that has the header "Connection: close". So the failures must be exactly the requests without keep-alive.
 func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Close || r.TLS.ServerName != "a.test" {
@@ -113,7 +113,7 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	}
 }
 
-// A request that hangs at the end of a test must not go unnoticed.
+// The server cancels the run while the first request is in flight. The failure of that request must still be counted.
 func TestClientsCountRequestsInFlightAtTheEnd(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fragileSource wraps a part of the configuration builder, and simulates a bug in it: every build panics while the cluster has a Service.
+// fragileSource wraps the translator for Ingresses, and simulates a bug in it: every build panics while the cluster has a Service.
 type fragileSource struct{ claim.Source }
 
 type fragileReader struct{ claim.Reader }
@@ -41,7 +41,8 @@ func TestPanicOfTheBuildAdmitsWithAWarning(t *testing.T) {
 		synctest.Wait() // the build in the background has panicked
 
 		invalid := ingressRequest(admissionv1.Create, "whitelist-source-range") // gives this annotation an invalid value
-		const noAddress = ""                                                    // the request does not arrive over the network
+		// review also takes the address that the API server has called, which does not matter here.
+		const noAddress = ""
 		response, _ := h.review(ctx, noAddress, invalid)
 		warnsOfPanic := strings.Contains(strings.Join(response.Warnings, ""), "panicked")
 		if !response.Allowed || !warnsOfPanic {

@@ -46,7 +46,7 @@ func newHost(t *testing.T, c Config) *host {
 	c.Secret = snapshot.Key{Namespace: "system", Name: "keys"}
 	c.Log = slog.New(slog.DiscardHandler)
 	c.Objects = func() *snapshot.Snapshot { return h.world.Snapshot }
-	c.Addresses = func() (_, _ []netip.Addr) { return nil, nil }
+	c.Addresses = func() (_, _ []netip.Addr) { return nil, nil } // the addresses of this host and of the API servers
 	if c.File == "" {
 		c.File = filepath.Join(t.TempDir(), "webhook.json")
 	}
@@ -77,12 +77,14 @@ func (h *host) tryCall(k *Keys, now time.Time) error {
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
 		return err
 	}
+	// A deletion is always admitted, so the status depends only on the URL path.
 	if status, _ := h.post(*client.URL, ingressRequest(admissionv1.Delete, "")); status != http.StatusOK {
 		return fmt.Errorf("status %d", status)
 	}
 	return nil
 }
 
+// post sends an admission request to the webhook's handler, and returns the HTTP status and the admission response.
 func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissionv1.AdmissionResponse) {
 	recorder := httptest.NewRecorder()
 	body := must(json.Marshal(admissionv1.AdmissionReview{Request: r}))
@@ -103,6 +105,8 @@ func ingressRequest(operation admissionv1.Operation, annotation string) *admissi
 	return r
 }
 
+// The host and the API server learn of a key rotation at different times. A call must succeed if their versions of the keys differ by at
+// most one rotation, and fail otherwise.
 func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 	now := time.Now()
 	versions := []Keys{*must(NewKeys("192.0.2.10:9443", now))}
@@ -144,6 +148,7 @@ func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 	// Restart: a new host reads the same file.
 	h := newHost(t, Config{File: first.config.File})
 	h.keyring.restore()
+	// The restarted host knows the secret path from the file. It has not read the cluster yet, so it must admit even an invalid Ingress.
 	_, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, "whitelist-source-range"))
 	if !response.Allowed || len(response.Warnings) != 1 || !strings.HasSuffix(response.Warnings[0], errNotSynced.Error()) {
 		t.Errorf("before the first sync, want the object admitted with one warning, got %+v", response)
@@ -234,8 +239,8 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, " +
 		"except /healthz"
 	for _, c := range []struct {
-		policies, want string
-		dry            bool
+		policies, want string // the Ingress's annotation headgate.io/policies, and the expected warning
+		dry            bool   // whether the request is a dry run
 	}{
 		{policies: "platform/office, works", dry: true, want: want},
 		{policies: "platform/office, works", dry: false, want: ""},
@@ -252,6 +257,7 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	}
 }
 
+// If Config.ClientCA names a file, the webhook admits only callers whose client certificate that file trusts.
 func TestClientCertificates(t *testing.T) {
 	keys := must(NewKeys("127.0.0.1:9443", time.Now()))
 	clients := must(NewKeys("127.0.0.1:1", time.Now())) // only provides self-signed certificates for the test's clients
@@ -259,6 +265,7 @@ func TestClientCertificates(t *testing.T) {
 	h.syncWithSecret(secretOf(keys))
 	l := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetConfigForClient: h.tlsConfig}))
 	defer l.Close()
+	// admits connects with the given client certificates, and reports whether the server's side of the handshake has succeeded.
 	admits := func(certificates ...tls.Certificate) bool {
 		result := make(chan error)
 		go func() {

@@ -37,7 +37,7 @@ func TestRunSendsEachStateChangeOnce(t *testing.T) {
 				return nil
 			})
 		}()
-		time.Sleep(10 * interval) // synctest's fake clock makes these sleeps instant.
+		time.Sleep(10 * interval) // Run checks the status once in each interval. synctest's fake clock makes these sleeps instant.
 		good := readyStatus()
 		status.Store(&good)
 		time.Sleep(10 * interval) // fake clock
@@ -71,11 +71,11 @@ func noHeartbeats() uint64 { return 0 }
 // that systemd restarts a daemon whose loop hangs.
 func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const alive, dead = 5, 20 // The loop runs for 5 intervals, and then hangs for 20.
+		const aliveIntervals, hungIntervals = 5, 20 // The loop runs for 5 intervals, and then hangs for 20.
 		started := time.Now()
-		beats := func() uint64 { return min(uint64(time.Since(started)/interval), alive) }
+		beats := func() uint64 { return min(uint64(time.Since(started)/interval), aliveIntervals) }
 		fed := 0
-		ctx, cancel := context.WithTimeout(t.Context(), (alive+dead)*interval)
+		ctx, cancel := context.WithTimeout(t.Context(), (aliveIntervals+hungIntervals)*interval)
 		defer cancel()
 		send := func(m string) error {
 			if m == "WATCHDOG=1" {
@@ -86,8 +86,8 @@ func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 		if err := Run(ctx, readyStatus, beats, send); err != nil {
 			t.Error(err)
 		}
-		if fed != alive {
-			t.Errorf("fed %d times, want %d: once an interval, and never once the loop hangs", fed, alive)
+		if fed != aliveIntervals {
+			t.Errorf("fed %d times, want %d: once an interval, and never once the loop hangs", fed, aliveIntervals)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 // A daemon that has not read its source yet, but serves the state that it saved earlier, must report that it is ready.
 func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
+	cancel() // so that Run returns after its first report
 	var sent []string
 	status := func() admin.Status { return admin.Status{LastKnownGood: true} }
 	err := Run(ctx, status, noHeartbeats, func(m string) error {
@@ -110,7 +110,7 @@ func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 func TestRunReturnsTheSendError(t *testing.T) {
 	gone := errors.New("gone")
 	if err := Run(t.Context(), readyStatus, noHeartbeats, func(string) error { return gone }); !errors.Is(err, gone) {
-		t.Errorf("error %v", err)
+		t.Errorf("got the error %v, want that of the send function", err)
 	}
 }
 

@@ -85,13 +85,14 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 	route, gotUpstream := routeAndUpstream(t, m, "usual")
 	wantUpstream := model.Upstream{
 		ID: "n/s/80", Algorithm: model.EWMA, Budget: options.Defaults.RetryBudget, Peers: []model.Peer{},
-		// A failing endpoint is ejected for a time that grows from Base to Max. eject-max-time sets Max, and also caps the configured Base.
+		// A failing endpoint is ejected for a time that grows from Base to Max. The Service's annotation sets Max to 30 s, which also caps the
+		// configured Base of one minute.
 		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second},
 	}
 	if diff := cmp.Diff(wantUpstream, *gotUpstream); diff != "" {
 		t.Errorf("upstream (-want +got):\n%s", diff)
 	}
-	// The connect and send timeouts are the built-in defaults. A profile holds the settings that must be written into nginx.conf.
+	// The connect and send timeouts are the built-in defaults. The other values come from the options above.
 	want := model.Route{
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: 7, Total: time.Second, NonIdempotent: true}, Profile: m.Settings.DefaultProfile,
@@ -178,7 +179,7 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 	}
 }
 
-// A snapshot keeps only the Service annotations with a certain prefix. The annotation parser must use the same prefix.
+// A snapshot keeps only the Service annotations that begin with snapshot.ServicePrefix. The annotation parser must use the same prefix.
 func TestServicePrefix(t *testing.T) {
 	if snapshot.ServicePrefix != annotations.ServicePrefix+"/" {
 		t.Errorf("sources keep %q, annotations are read under %q", snapshot.ServicePrefix, annotations.ServicePrefix+"/")

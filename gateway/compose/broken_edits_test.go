@@ -9,15 +9,9 @@ import (
 	ingresssource "headgate/gateway/translate/ingress"
 )
 
-// These tests check that an invalid object cannot cause a protected request to reach an unprotected route of another object.
-//
-// putIngress takes "namespace/name", annotations, a hostname and paths. putRoute creates an HTTPRoute, and takes filters instead of
-// annotations. wantClosed builds the model and expects exactly the given paths to fail closed, each written as "<Ingress> <path>".
-// Objects that are created earlier are older, and win conflicts.
-//
-// A world is a fake cluster. In worldWithSharedPorts, a Gateway shares the ports 80 and 443 with Ingresses, so an HTTPRoute and an Ingress
-// can compete for a hostname. officeAllowList and externalAuthFilter make a path protected. After an invalid edit, the gateway keeps
-// serving the object's "last good" version, which is the valid version from an earlier build.
+// These tests check that an invalid object cannot cause a protected request to reach an unprotected route of another object. They run on a
+// fake cluster in which a Gateway shares the ports 80 and 443 with Ingresses, so an HTTPRoute and an Ingress can compete for a hostname. An
+// object that a test creates earlier is older, and wins the conflict.
 
 const (
 	invalidAnnotation = "nginx.ingress.kubernetes.io/load-balance: fastest"
@@ -35,7 +29,7 @@ func worldWithACMEExemption() *composetest.World {
 	return w
 }
 
-// builtRoutes returns the routes of the object with a name, on all hosts.
+// builtRoutes runs a build, and returns the routes of the named object on all hosts.
 func builtRoutes(w *composetest.World, name string) (routes []*model.Route) {
 	for _, host := range w.Build().Model.Hosts {
 		routes = append(routes, host.Routes...)
@@ -47,9 +41,11 @@ func builtRoutes(w *composetest.World, name string) (routes []*model.Route) {
 // would get its requests, and must fail closed. The path reopens when the IP allow-list is removed.
 func TestInvalidProtectedRegexClosesOverlappingPathsInItsNamespace(t *testing.T) {
 	w := worldWithSharedPorts()
+	// putIngress takes the name, the annotations, the hostname and the paths. officeAllowList is an annotation that protects the paths.
 	putIngress(w, "a/admin", withRegexes+", "+officeAllowList, "a.test", "/admin/(broken")
 	putIngress(w, "a/site", withRegexes, "a.test", "/admin/.*", "/admin/a-longer-path", "/shop", "/")
 	putIngress(w, "b/neighbour", withRegexes, "a.test", "/admin/b")
+	// wantClosed runs a build, and expects exactly these paths to fail closed. Each is written as "<Ingress> <path>".
 	wantClosed(t, w, "site /admin/.*", "admin /admin/")
 
 	putIngress(w, "a/admin", withRegexes, "a.test", "/admin/(broken")
@@ -64,15 +60,16 @@ func TestInvalidProtectedRegexClosesItsLiteralPrefix(t *testing.T) {
 	wantClosed(t, w, "site /")
 }
 
-// An invalid edit tries to move the oldest Ingress to another hostname. Its last good version keeps a.test from going to the protected
-// HTTPRoute, so the Ingress "site" must not serve /admin in the route's place.
+// An invalid edit tries to move the oldest Ingress to another hostname. A valid move would give a.test to the protected HTTPRoute. But the
+// last good version stays on a.test, so Ingresses keep that hostname. The Ingress "site" must not serve /admin in the route's place.
 func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
-	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin")
+	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin") // an HTTPRoute that requires authentication
 	putIngress(w, "b/site", "", "a.test", "/")
 	wantClosed(t, w)
 	putIngress(w, "a/moved", invalidAnnotation, "b.test", "/old")
+	// "site" stays open, except that it rejects the requests for /admin.
 	wantClosed(t, w, "site prefix /admin on port 80", "site prefix /admin on port 443")
 }
 
@@ -87,11 +84,11 @@ func TestInvalidMoveDoesNotCloseTheNextOwnerOfTheHost(t *testing.T) {
 	wantClosed(t, w)
 }
 
-// An invalid edit (Draft) tries to move the oldest HTTPRoute to b.test. Its last good version keeps a.test from going to the protected
-// Ingress, so the HTTPRoute "site" must reject /admin.
+// An invalid edit tries to move the oldest HTTPRoute to b.test. A valid move would give a.test to the protected Ingress. But the last good
+// version stays on a.test, so the Gateway keeps that hostname. The HTTPRoute "site" must then reject /admin.
 func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := worldWithSharedPorts()
-	// Create the edited version first, and then attach it to the last good version as its Draft.
+	// Create the edited version first. Then attach it to the last good version as its Draft, which is where an invalid edit is kept.
 	putRoute(w, "a/moved", "", "b.test", "/old")
 	draft := w.Snapshot.HTTPRoutes[0]
 	putRoute(w, "a/moved", "", "a.test", "/old")
@@ -134,6 +131,7 @@ func TestAWithdrawnRegexDoesNotWidenOtherPaths(t *testing.T) {
 	putIngress(w, "a/public", "", "a.test", "/admin/pub")
 	w.Build() // records the last good versions
 	putIngress(w, "a/api", invalidAnnotation, "a.test", "/api")
+	// The expected regex is case-sensitive, and ends at a slash or at the end of the path.
 	if got, want := builtRoutes(w, "public")[0].Match.Path.Value, `(?-i)/admin/pub(?:/|\z)`; got != want {
 		t.Errorf("the open path matches %q, want %q, which leaves /admin/publish to the protected path", got, want)
 	}

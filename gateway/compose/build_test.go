@@ -19,10 +19,6 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A Builder turns a snapshot of Kubernetes objects into the routing model. If an object becomes invalid, the Builder keeps using its last
-// good version. PersistentState returns those versions for saving, and Restore loads them into a new Builder after a restart.
-// In the YAML of these tests, the test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
-
 // snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.
 func snapshotWithHosts(hosts int) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
@@ -98,16 +94,18 @@ func TestRouteDefaults(t *testing.T) {
 	}
 }
 
-// Encoders detect changes by comparing pointers. An unchanged host or upstream must keep its pointer, and a changed one must not.
+// The code that encodes the model for nginx detects changes by comparing pointers. So an unchanged host or upstream must keep its pointer
+// from one build to the next, and a changed one must get a new pointer.
 func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	builder := compose.New(composetest.Defaults())
 	s := snapshotWithHosts(20)
 	first := builder.Build(s, composetest.Now())
 
+	// Reduce the Service of host 7 from five endpoints to two.
 	key := s.Ingresses[7].Key
 	touched := *s
 	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
-	// Replace two objects by equal copies, as a resync with the API server does. Only upstream 7 has really changed.
+	// Also replace an Ingress and a Service by equal copies, as a resync with the API server does. That must not count as a change.
 	touched.Ingresses = withReplaced(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
 	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{
 		Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports,
@@ -168,13 +166,13 @@ func TestRejectProfile(t *testing.T) {
 	}
 }
 
-// TestLastGoodOverRestart proves that a daemon which restarts while an Ingress is broken goes on serving its last
-// good version.
+// If an Ingress becomes invalid, the Builder keeps serving its last good version. That must also hold after a restart of the daemon:
+// PersistentState returns the last good versions for saving, and Restore loads them into a new Builder.
 func TestLastGoodOverRestart(t *testing.T) {
 	s := snapshotWithHosts(3)
 	builder := compose.New(composetest.Defaults())
 	builder.Build(s, composetest.Now())
-	// The state always has a list of the served Ingresses without a class. That list is empty in this test.
+	// Nothing is stored yet. Classless, the list of served Ingresses without a class, is always present, but it is empty in this test.
 	if kept := builder.PersistentState(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
@@ -199,9 +197,11 @@ func TestLastGoodOverRestart(t *testing.T) {
 	}
 }
 
-// A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used,
-// even if the Secret cannot be read yet and the Ingress first waits for its regex to be validated. A new Service with the same name
-// but another UID must not inherit the old annotations.
+// A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used, even
+// if the Secret is missing. The Ingress has a regex path, so after the restart it is served only by the second build. The last good
+// versions must survive until then.
+//
+// A new Service with the same name but another UID must not inherit the old annotations.
 func TestLastGoodServiceAndSecretSurviveRestart(t *testing.T) {
 	snapshotWith := func(manifests string) *snapshot.Snapshot {
 		t.Helper()
@@ -221,6 +221,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		return fmt.Sprintf("kind: Service\nmetadata: {namespace: ns, name: s, uid: %s, annotations: {headgate.io/load-balance: %s}}\n"+
 			"spec: {ports: [{port: 443}]}\n---\n", uid, algorithm)
 	}
+	// The test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
 	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
 	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
 	// buildWithRegexes builds, accepts all regexes as the proxy would, and builds again.
@@ -235,7 +236,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		return builder.Build(s, composetest.Now())
 	}
 	builder := compose.New(composetest.Defaults())
-	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate))
+	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate)) // p2c is the algorithm "power of two choices"
 	// Identities are the client certificates for backend TLS, and BackendSecrets are the Secrets that they come from.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
@@ -247,7 +248,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	before := buildWithRegexes(builder, broken)
 	kept := builder.PersistentState()
 	if again := builder.PersistentState(); !again.Equal(kept) {
-		t.Error("LastGood returned a different state although nothing changed")
+		t.Error("PersistentState returned a different state although nothing changed")
 	}
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
 		restarted := compose.New(composetest.Defaults())
@@ -274,6 +275,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 
 // Warnings about a certificate's validity period must follow the clock, even if no object changes.
 func TestCertificateTime(t *testing.T) {
+	// The test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
 	s, err := composetest.Snapshot([]byte(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate}}
 spec: {tls: [{hosts: [a.example], secretName: c}], rules: [{host: a.example}]}
@@ -346,6 +348,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 	}
 	builder := compose.New(composetest.Defaults())
 	verdicts := map[string]string{"/[a]": ""} // maps each pattern to its error; "" means valid
+	// Fill the cache with unused patterns: /[0], /[1] and so on.
 	for i := range 20_000 {
 		verdicts[fmt.Sprintf("/[%d]", i)] = ""
 	}
@@ -353,6 +356,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 	if r := builder.Build(s, composetest.Now()); len(r.UnvalidatedRegexes) != 0 {
 		t.Errorf("a verdict in use was evicted: %v", r.UnvalidatedRegexes)
 	}
+	// This Ingress uses five of those patterns, /[0] to /[4].
 	next := appIngress(snapshot.Key{Namespace: "ns", Name: "j"}, 1, "/[%d]")
 	next.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
 	more := &snapshot.Snapshot{Ingresses: append(slices.Clone(s.Ingresses), next)}

@@ -24,7 +24,8 @@ import (
 
 var testNow = time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UTC)
 
-// testCertificates returns a variety of valid and invalid TLS Secrets.
+// testCertificates returns a variety of valid and invalid TLS Secrets. The two durations of each are the time since the certificate became
+// valid, and the time until it expires.
 func testCertificates() []*snapshot.Secret {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	day := 24 * time.Hour
@@ -48,7 +49,7 @@ func withCA(s *snapshot.Secret) *snapshot.Secret {
 	return s
 }
 
-// tlsSecret makes a self-signed certificate that is valid from testNow-before to testNow+after.
+// tlsSecret returns a Secret with a self-signed certificate that is valid from testNow-before to testNow+after.
 func tlsSecret(name string, key crypto.Signer, before, after time.Duration, hosts ...string) *snapshot.Secret {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: hosts[0]}, DNSNames: hosts,
@@ -102,7 +103,8 @@ func TestParseCertificateRefuses(t *testing.T) {
 	keyInChain := tlsSecret("key", ecKey, time.Hour, time.Hour, "a.example")
 	keyInChain.Data["tls.crt"] = append(keyInChain.Data["tls.crt"], keyInChain.Data["tls.key"]...)
 	corruptKey := tlsSecret("torn", ecKey, time.Hour, time.Hour, "a.example")
-	corruptKey.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("hunter2")})
+	corruptKey.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("hunter2")}) // must not appear in the error
+	// The table's key is a part of the expected error.
 	for want, s := range map[string]*snapshot.Secret{
 		"1024 bits":             weak,
 		"more than 16":          longChain,
@@ -119,6 +121,7 @@ func TestParseCertificateRefuses(t *testing.T) {
 	}
 }
 
+// A certificate covers its own names, regardless of case. A wildcard covers exactly one label.
 func TestCovers(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	c := must(certs.Parse(tlsSecret("c", key, time.Hour, time.Hour, "a.example", "*.B.example")))
@@ -127,7 +130,7 @@ func TestCovers(t *testing.T) {
 		"*.b.example": true, "*.a.example": false, "*.example": false, "": false,
 	} {
 		if got := c.Covers(name); got != want {
-			t.Errorf("covers(%q) = %v", name, got)
+			t.Errorf("Covers(%q) = %v, want the opposite", name, got)
 		}
 	}
 }
@@ -156,6 +159,7 @@ func TestPEMInOtherTextEncodings(t *testing.T) {
 	clean := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
 	leaf := string(clean.Data["tls.crt"])
 	private := string(clean.Data["tls.key"])
+	// Create a certificate revocation list (CRL), in DER and in PEM.
 	issuer := &x509.Certificate{KeyUsage: x509.KeyUsageCRLSign, SubjectKeyId: []byte{1}}
 	der := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1)}, issuer, key))
 	crl := string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))

@@ -44,8 +44,9 @@ func servedNames(r *compose.Result) string {
 	return strings.Join(names, " ")
 }
 
-// The API server writes the default class into each new Ingress. A cluster's Ingress without a class is therefore older than the
-// default class, and headgate serves it only if it served it before. An Ingress from a manifest file follows the default class.
+// The API server writes the default class into each new Ingress. So if an Ingress in a cluster has no class, it is older than the default
+// class. headgate serves such an Ingress only if it has served it before. An Ingress from a manifest file never passes the API server, so
+// headgate applies the default class to it.
 func TestTheDefaultClass(t *testing.T) {
 	ours := defaultIngressClass("edge", "headgate.io/ingress")
 	theirs := defaultIngressClass("other", "traefik.io/ingress-controller")
@@ -53,7 +54,7 @@ func TestTheDefaultClass(t *testing.T) {
 	younger.Created = time.Unix(1, 0)
 	old := snapshot.Key{Namespace: "shop", Name: "old"}
 	all := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
-	// The name of each case begins with whose IngressClass is marked as the default: headgate's ("ours"), another controller's, or none.
+	// The name of each case begins with the owner of the default IngressClass: headgate ("ours"), another controller, or none.
 	for name, c := range map[string]struct {
 		classes           []*snapshot.IngressClass
 		servedBefore      []snapshot.Key      // classless Ingresses that this host served before
@@ -101,7 +102,7 @@ func TestTheDefaultClass(t *testing.T) {
 			}
 			warnings := slices.DeleteFunc(slices.Clone(r.Problems), func(p problem.Problem) bool { return p.Reason != problem.ClassMissing })
 			if len(warnings) != c.wantWarnings {
-				t.Errorf("problems %v, want %d", warnings, c.wantWarnings)
+				t.Errorf("got the warnings %v, want %d", warnings, c.wantWarnings)
 			}
 			for _, p := range warnings {
 				if !p.Warning || !strings.HasSuffix(p.Message, "write ingressClassName: "+c.suggestedClass) {
@@ -118,6 +119,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	builder := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
 	builder.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
+	// "edge" is headgate's class, and the default. "other" belongs to another controller.
 	allClasses := []*snapshot.IngressClass{
 		defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"},
 	}

@@ -19,7 +19,7 @@ import (
 func worldWithClasses() *composetest.World {
 	w := composetest.NewWorld()
 	internal := netip.MustParseAddr("10.0.0.10")
-	// The first source translates Ingresses. It needs the names of the classes, and the proxy's settings need their addresses.
+	// Sources[0] translates Ingresses, and needs the names of the classes. The proxy's settings need the addresses of the classes.
 	source := w.Options.Sources[0].(ingress.Source)
 	source.Classes = []ingress.Class{{Name: "internal", Aliases: []string{"private"}, OwnAddresses: true}, {Name: "traefik"}}
 	w.Options.Sources[0] = source
@@ -36,8 +36,9 @@ func putInClass(w *composetest.World, name, class string, annotations map[string
 	o.(*snapshot.Ingress).Annotations = annotations
 }
 
-// wantHosts builds the model and checks its virtual hosts. For example, "shop.test/@internal: web" means that the Ingress web serves
-// shop.test in the class internal. The suffix " closed" means that the host's first route rejects all requests.
+// wantHosts builds the model, and checks its virtual hosts. For example, "shop.test/@internal: web" means that the Ingress web serves
+// shop.test on the address of the class internal, and "shop.test: web" means on the shared addresses. The suffix " closed" means that the
+// host's first route rejects all requests.
 func wantHosts(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
 	var got []string
@@ -54,7 +55,7 @@ func wantHosts(t *testing.T, w *composetest.World, want ...string) {
 }
 
 // A class that the configuration lists is served even if its IngressClass is missing or names another controller.
-// ListedClasses maps each such Ingress to its class, with aliases resolved.
+// Result.ListedClasses maps each Ingress of such a class to the name of the class, with aliases resolved.
 func TestAListedClassIsServedByItsName(t *testing.T) {
 	w := worldWithClasses()
 	w.Spec("IngressClass traefik", "controller: traefik.io/ingress-controller")
@@ -80,7 +81,7 @@ func TestAnInvalidEditStillTakesAnIngressOutOfThePublicClass(t *testing.T) {
 func TestAManifestWithoutAClassFollowsTheDefaultClass(t *testing.T) {
 	w := worldWithClasses()
 	putInClass(w, "web", "", nil)
-	wantHosts(t, w)
+	wantHosts(t, w) // There is no default class, so no host is served.
 	class := w.Spec("IngressClass internal", "controller: example.org/other").(*snapshot.IngressClass)
 	class.Default = true
 	wantHosts(t, w, "shop.test/@internal: web")
@@ -99,12 +100,13 @@ func TestThePortsOfAClassAreOnItsAddresses(t *testing.T) {
 	}
 }
 
-// If auth-url points at one of the gateway's own addresses, the call is routed among the hosts of the class with that address.
-// "" is the class of the shared addresses. The settings of auth-url are stored in the field External of basicauth.Filter.
+// If auth-url points at one of the gateway's own addresses, the gateway serves the call itself. It must then look among the hosts of the
+// class that has this address. In the table, "" stands for the shared addresses.
 func TestTheAddressOfAnAuthURLSelectsTheClass(t *testing.T) {
 	for url, want := range map[string]model.ClassName{"http://10.0.0.10/check": "internal", "http://192.0.2.1/check": ""} {
 		w := worldWithClasses()
 		putInClass(w, "web", "internal", map[string]string{"nginx.ingress.kubernetes.io/auth-url": url})
+		// The filter for basic authentication also holds the settings of auth-url, in its field External.
 		f, _ := model.FilterOf[basicauth.Filter](w.Build().Model.Hosts[0].Routes[0].Filters)
 		if got := f.External.Class; got == nil || *got != want {
 			t.Errorf("%s leads to the class %v, want %q", url, got, want)

@@ -11,14 +11,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// twoClusters is a fixture with the clusters blue and green, which each have one pod of the Service shop/web. Blue is the home
-// cluster, which defines the Ingresses. Green only contributes endpoints. A World holds the objects of one cluster: Spec and Apply
-// create an object from YAML, and Put with nil deletes it.
+// twoClusters is a fixture with the clusters blue and green, which each have one pod of the Service shop/web. Blue is the home cluster,
+// which defines the Ingresses. Green only contributes endpoints.
 type twoClusters struct {
 	t           *testing.T
-	blue, green *composetest.World
-	share       snapshot.Share // green's share of the traffic
-	namespaces  []string       // the namespaces to which green may contribute endpoints
+	blue, green *composetest.World // the objects of each cluster
+	share       snapshot.Share     // green's share of the traffic
+	namespaces  []string           // the namespaces to which green may contribute endpoints
 }
 
 func newTwoClusters(t *testing.T) *twoClusters {
@@ -33,12 +32,15 @@ func newTwoClusters(t *testing.T) *twoClusters {
 	return c
 }
 
+// routeToWeb adds an Ingress to the home cluster, which routes the host <name>.test to the Service web.
 func (c *twoClusters) routeToWeb(name, annotations string) {
 	c.blue.Apply("Ingress shop/"+name, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {ingressClassName: edge, rules: [
   {host: %s.test,
    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, annotations, name))
 }
 
+// setWebEndpoint makes the address the only endpoint of the Service web in one cluster. The EndpointSlice names no port, so the Service's
+// targetPort applies.
 func setWebEndpoint(w *composetest.World, address string) {
 	w.Apply("EndpointSlice shop/web-1", `{metadata: {namespace: shop, labels: {kubernetes.io/service-name: web}},
   addressType: IPv4, ports: [{}], endpoints: [{addresses: [`+address+`]}]}`)
@@ -74,6 +76,7 @@ func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	return r
 }
 
+// Expected endpoints for expectEndpoints, while green's share of the traffic is 0.
 const (
 	onlyBlue     = "10.1.0.1:80"
 	blueAndGreen = "10.1.0.1:80 blue=100, 10.2.0.1:8080 green=0"
@@ -86,7 +89,7 @@ func TestAnotherClusterAddsEndpoints(t *testing.T) {
 	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.1:8080 green=10")
 	setWebEndpoint(c.green, "10.2.0.2")
 	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
-	c.green.Put("Service shop/web", nil)
+	c.green.Put("Service shop/web", nil) // deletes green's Service
 	c.expectEndpoints("10.1.0.1:80 blue=90")
 	c.namespaces = []string{"blog"} // Green may no longer contribute to shop.
 	c.expectEndpoints(onlyBlue)
@@ -160,6 +163,7 @@ func TestBackendUsesTheNodePortOfItsCompanionService(t *testing.T) {
 func TestBalancedCookiesGetAKeyWithSeveralClusters(t *testing.T) {
 	c := newTwoClusters(t)
 	c.routeToWeb("sticky", "nginx.ingress.kubernetes.io/affinity: cookie")
+	// The test passes as soon as it finds an upstream whose cookie has a key.
 	for u := range c.expectEndpoints(blueAndGreen).Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
 			return

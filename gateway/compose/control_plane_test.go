@@ -12,18 +12,20 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// worldWithLoadBalancers returns a fake cluster in which headgate serves all LoadBalancer Services that name no class. Its address pool
-// starts at 192.0.2.10. Spec and Apply add an object, and Build computes what the gateway would serve.
+// worldWithLoadBalancers returns a fake cluster in which headgate serves all LoadBalancer Services that name no class. The address pool
+// starts at 192.0.2.10.
 func worldWithLoadBalancers() *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Sources = append(w.Options.Sources, services.LoadBalancers{WithoutClass: true})
 	return w
 }
 
+// addBalancer adds a LoadBalancer Service with port 6443, which requests the given address.
 func addBalancer(w *composetest.World, name, address string) snapshot.Object {
 	return w.Spec("Service default/"+name, "type: LoadBalancer, ports: [{port: 6443}], loadBalancerIP: "+address)
 }
 
+// addEndpointTo adds an EndpointSlice with one endpoint to a Service.
 func addEndpointTo(w *composetest.World, service, address string, port int) snapshot.Object {
 	return w.Apply(fmt.Sprintf("EndpointSlice default/%s-%s-%d", service, address, port), fmt.Sprintf(
 		`{metadata: {namespace: default, labels: {kubernetes.io/service-name: %s}},
@@ -53,9 +55,9 @@ func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 	}
 	addBalancer(w, "claims-the-vip", "192.0.2.10")
 	addBalancer(w, "tenant", "192.0.2.11")
-	addEndpointTo(w, "tenant", "192.0.2.10", 6443)
-	addEndpointTo(w, "tenant", "10.0.0.1", 6443)
-	addEndpointTo(w, "tenant", "10.0.0.1", 9100) // a pod in the network of a control-plane node
+	addEndpointTo(w, "tenant", "192.0.2.10", 6443) // forbidden: the control plane's VIP
+	addEndpointTo(w, "tenant", "10.0.0.1", 6443)   // forbidden: an API server
+	addEndpointTo(w, "tenant", "10.0.0.1", 9100)   // allowed: a pod in the host network of a control-plane node
 
 	r := w.Build()
 	if got, want := forwardedPorts(r), "192.0.2.11:6443 -> 10.0.0.1:9100;"; got != want {
@@ -63,8 +65,10 @@ func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 	}
 }
 
-// An administrator can load-balance the API server with a Service from `headgate apply`, which has no status in the cluster. This must
-// work although the Service's address and its endpoint are both known as API servers, because the kubeconfig may name either.
+// An administrator can load-balance the API server with a Service from `headgate apply`. Such a Service has no status in the cluster.
+//
+// The kubeconfig may name the Service's address or its endpoint as the API server. Addresses of API servers are normally forbidden, but
+// this Service must work anyway.
 func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	w := worldWithLoadBalancers()
 	w.Options.Addresses.WaitsForStatus = true // Normally, an address is then served only once it appears in its object's status.
@@ -72,13 +76,13 @@ func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	// An origin that starts with "applied/" marks an object as coming from `headgate apply`.
 	addBalancer(w, "api", "192.0.2.10").Metadata().Origin = "applied/api:1"
 	addEndpointTo(w, "api", "10.0.0.1", 6443).Metadata().Origin = "applied/api:9"
-	// A tenant tries to add an endpoint, and to reach the Service through tcp-services.
+	// A tenant in the cluster adds an endpoint to the Service, and exposes the Service on port 7000 through the ConfigMap tcp-services.
 	addEndpointTo(w, "api", "10.244.0.66", 6443)
 	w.Options.Sources = append(w.Options.Sources, services.PortMaps{TCP: snapshot.Key{Namespace: "default", Name: "tcp"}})
 	w.Apply("ConfigMap default/tcp", `{data: {"7000": "default/api:6443"}}`)
 
 	r := w.Build()
-	// The two stay apart: the tenant's port reaches only the tenant's endpoint, and the Service's address only the API server.
+	// Port 7000 must reach only the tenant's endpoint, and the Service's address must reach only the API server.
 	if got, want := forwardedPorts(r), "0.0.0.0:7000 -> 10.244.0.66:6443;192.0.2.10:6443 -> 10.0.0.1:6443;"; got != want {
 		t.Errorf("got %q, want %q; problems: %v", got, want, r.Problems)
 	}

@@ -14,6 +14,7 @@ import (
 // Services, and not reveal the UID.
 func TestCookieKey(t *testing.T) {
 	const uid = "6f9619ff-8b86-4d01-b42d-00c04fc964ff"
+	// cookie runs a build with the given affinity-mode and Service UID, and returns the cookie settings of the upstream.
 	cookie := func(mode, uid string) *model.Cookie {
 		t.Helper()
 		// The Service n/s has no annotations (nil). The Ingress "a" routes to it with cookie affinity.
@@ -29,12 +30,12 @@ func TestCookieKey(t *testing.T) {
 	}
 	key := cookie("persistent", uid).Key
 	if !regexp.MustCompile(`^[0-9a-f]{32}$`).MatchString(key) {
-		t.Errorf("key %q", key)
+		t.Errorf("the key is %q, want 32 hex digits", key)
 	}
 	if again := cookie("persistent", uid).Key; again != key {
-		t.Errorf("%q, then %q", key, again)
+		t.Errorf("the key has changed between two builds, from %q to %q", key, again)
 	}
-	otherUID := uid[:len(uid)-1] + "e"
+	otherUID := uid[:len(uid)-1] + "e" // differs only in the last digit
 	if other := cookie("persistent", otherUID).Key; other == key {
 		t.Error("two Services have one key")
 	}
@@ -42,7 +43,7 @@ func TestCookieKey(t *testing.T) {
 		t.Errorf("a balanced cookie has the key %q", k)
 	}
 	// A Service from a manifest file has no UID, so its "namespace/name" is used instead.
-	if manifest := cookie("persistent", "").Key; manifest == key || manifest != cookie("persistent", "n/s").Key {
-		t.Errorf("without a UID: %q", manifest)
+	if keyWithoutUID := cookie("persistent", "").Key; keyWithoutUID == key || keyWithoutUID != cookie("persistent", "n/s").Key {
+		t.Errorf("without a UID, the key is %q; want the key that is derived from the name n/s", keyWithoutUID)
 	}
 }

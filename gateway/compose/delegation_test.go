@@ -13,17 +13,15 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
-// These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs
-// to the platform's administrator, and a, b and pay belong to teams. In expectations, "/news closed" means that the route for /news
-// rejects all requests.
-//
+// These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs to
+// the platform's administrator, and a, b and pay belong to teams.
+
 // teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay.
 const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, " +
 	"{host: '*.example', paths: {/: [a]}}]"
 
-// newDelegatedWorld returns a test cluster with the EdgePolicy p/paths, and a Gateway that references the given policies and admits
-// routes from all namespaces. w.Spec creates or replaces an object. toApp and appPort are YAML references to the Service "app".
-// w.putIngress(name, path, policies) creates an Ingress for the host x.example. An empty string for policies means no policies.
+// newDelegatedWorld returns a fake cluster with the EdgePolicy p/paths, and a Gateway that admits routes from all namespaces. policies is
+// the Gateway's list of policies: "paths", or "" for none.
 func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	w := newPolicyWorld(t)
 	const all = "allowedRoutes: {namespaces: {from: All}}"
@@ -33,7 +31,8 @@ func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	return w
 }
 
-// putTeamRoute attaches a route with one rule to the Gateway. name includes the kind and the namespace, as in "HTTPRoute a/r".
+// putTeamRoute attaches a route with one rule to the Gateway. The rule leads to the Service "app" (toApp). name includes the kind and the
+// namespace, as in "HTTPRoute a/r".
 func (w policyWorld) putTeamRoute(name, hosts, match string) {
 	w.Spec(name, "parentRefs: [{name: edge, namespace: p}]", "hostnames: ["+hosts+"]", "rules: [{matches: ["+match+"], "+toApp+"}]")
 }
@@ -57,8 +56,8 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"HTTPRoute", "x.example", "{path: {value: /blog/pay/x}}", "/blog/pay/x"},
 		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/%70ay}}", "/blog/pay"},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/%2e%2e/admin}}", "/admin"},
-		// A regex is judged by the directory that all its matches are certain to lie in. The first regex could also match /blog/pay. The
-		// others could leave /shop/, or use syntax that makes this hard to rule out, so they need the delegation of "/".
+		// A regex needs the delegation of the whole directory in which all its matches are certain to lie. The first regex could also match
+		// /blog/pay. The others could match outside /shop/, or use syntax that makes this hard to rule out, so they need the delegation of "/".
 		{"HTTPRoute", "x.example", regex("/blog/.*"), "/blog/pay"},
 		{"HTTPRoute", "x.example", regex("/shop.*"), "/"},
 		{"HTTPRoute", "x.example", regex("/shop/?x"), "/"},
@@ -88,7 +87,8 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		if !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
 			t.Errorf("%s on %q: want the problem %s, got\n%s", c.match, c.hosts, want, problems)
 		}
-		// Vague marks a placeholder route, which covers the requests of a rejected rule but never overrides another namespace's route.
+		// A rejected rule leaves a placeholder route, which is marked as Vague. The placeholder catches the rule's requests, but never overrides
+		// another namespace's route.
 		if !route.Match.Vague || len(route.Backends) > 0 {
 			t.Errorf("%s on %q: want only a placeholder route without backends, got %+v", c.match, c.hosts, route)
 		}
@@ -101,6 +101,7 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 	// The policy's own namespace needs no delegation.
 	w.putTeamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
 	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
+	// expectRoutes runs a build, and checks the paths of all routes. A closed route rejects all requests.
 	r := w.expectRoutes("/blog", "/blog/pay", "/news closed")
 	status := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status // of a/r
 	if got := status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
@@ -118,7 +119,8 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
 	// Here, p/paths is a default policy from headgate's configuration, so no object needs to reference it.
 	w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "p", Name: "paths"}}}
-	w.putIngress("a/i", "/blog", "")
+	// The namespace a tries to take x.example in three ways. Only its Ingress for y.example may be served.
+	w.putIngress("a/i", "/blog", "") // for the host x.example, without policies
 	w.putWithPolicies("Ingress a/alias",
 		"", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]",
 		"server-alias: x.example")
@@ -138,7 +140,7 @@ func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/token"
 	w := newDelegatedWorld(t, "paths")
 	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}")
-	w.putIngress("a/solver", challenge, "")
+	w.putIngress("a/solver", challenge, "") // for the host x.example, without policies
 	expectListenerPaths := func(want ...string) {
 		t.Helper()
 		var got []string
@@ -196,7 +198,7 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		expectRouteKeepsHost := func(step string, want bool) {
 			t.Helper()
 			r := w.Build()
-			// A port lists the hostnames that the Gateway keeps although Ingresses share its address.
+			// Port.Kept lists the hostnames that the Gateway keeps although Ingresses share its address.
 			got := slices.ContainsFunc(r.Model.Gateways.Ports, func(p *model.Port) bool { return p.Kept["x.example"] != "" })
 			problems := string(composetest.Problems(r))
 			if got != want {

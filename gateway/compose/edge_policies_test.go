@@ -17,11 +17,11 @@ import (
 
 // YAML fragments for the objects in these tests.
 const (
-	officeOnly = "clients: {allow: [192.0.2.0/24]}"
-	withKeys   = "authenticate: [{apiKey: {secret: keys}}]"
-	someKeys   = "stringData: {ann: 0123456789abcdef0123}"
-	toApp      = "backendRefs: [{name: app, port: 80}]"
-	appPort    = "{service: {name: app, port: {number: 80}}}"
+	officeOnly = "clients: {allow: [192.0.2.0/24]}"           // a policy block with an IP allow-list
+	withKeys   = "authenticate: [{apiKey: {secret: keys}}]"   // a policy block that requires an API key
+	someKeys   = "stringData: {ann: 0123456789abcdef0123}"    // the Secret with one API key
+	toApp      = "backendRefs: [{name: app, port: 80}]"       // the backend of a Gateway API rule
+	appPort    = "{service: {name: app, port: {number: 80}}}" // the backend of an Ingress path
 )
 
 // policyWorld is a test cluster with the Service a/app, and with helpers for testing EdgePolicies. In these tests, a "check" is a
@@ -51,11 +51,13 @@ func (w policyWorld) putWithPolicies(name, policies, spec string, annotations ..
 	w.Apply(name, "{metadata: {annotations: {"+all+"}}, spec: {"+spec+"}}")
 }
 
+// putIngress creates or replaces an Ingress that routes a path of x.example to the Service app. policies is "" for none.
 func (w policyWorld) putIngress(name, path, policies string, annotations ...string) {
 	w.putWithPolicies("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+
 		", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
 }
 
+// putGateway creates or replaces the Gateway a/edge, with an HTTP listener and a TCP listener. policies is "" for none.
 func (w policyWorld) putGateway(policies string) {
 	w.putWithPolicies("Gateway a/edge", policies,
 		"gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
@@ -102,6 +104,7 @@ func (w policyWorld) expectRoutes(want ...string) *compose.Result {
 	return r
 }
 
+// expectProblems runs a build, and checks that each text appears in some problem.
 func (w policyWorld) expectProblems(texts ...string) {
 	w.t.Helper()
 	problems := string(composetest.Problems(w.Build()))
@@ -137,7 +140,7 @@ func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
 	}
-	// These are the numbers of objects that use a/edge, a/route, a/rule and p/base.
+	// Users counts the objects that reference or inherit a policy. The numbers are those of a/edge, a/route, a/rule and p/base.
 	if !slices.Equal(users, []int{2, 1, 1, 2}) {
 		t.Errorf("the policies have %v users", users)
 	}
@@ -166,7 +169,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 
 	w.Apply("Secret p/keys", someKeys)
 	before := w.expectRoutes("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
-	// Append a digit to the API key. Model.Shared holds the list of keys that the routes refer to by name, and that name must change.
+	// Append a digit to the API key. The routes refer to the list of keys, which is in Model.Shared, by a name. That name must change with the
+	// key.
 	w.Apply("Secret p/keys", strings.TrimSuffix(someKeys, "}")+"4}")
 	after := w.Build().Model.Shared
 	if len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
@@ -186,7 +190,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	const served = "/ breaker:a/p clients:a/p"
 	const invalidBreaker = "breaker: {pause: soon}"
-	// Each case maps the edited spec to the expected route. An "allow" inside breaker may be a check with wrong indentation.
+	// Each case maps the edited spec to the expected route. Every edit is invalid, and only the first leaves access control certainly
+	// unchanged. In the second and third, the "allow" inside breaker may be a check with wrong indentation.
 	for edit, want := range map[string]string{
 		officeOnly + ", " + invalidBreaker:                       served,
 		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
@@ -215,7 +220,8 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	}
 }
 
-// An edit changes the policy of an object and also makes the object invalid. The object must never be served without the policy p.
+// An edit makes an object invalid, and may also change which policy it references. If the object references the policy p before or after
+// the edit, it must never be served without p.
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
@@ -235,6 +241,7 @@ func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 		w.Restart()
 		w.expectRoutes("/ " + c.wantRoute)
 
+		// Repeat the edit with an HTTPRoute.
 		w.Put("Ingress a/i", nil)
 		w.putGateway("")
 		w.putWithPolicies("HTTPRoute a/r", c.policyBefore, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
@@ -262,9 +269,11 @@ func TestAMisspelledAnnotationCloses(t *testing.T) {
 	}
 }
 
+// The reference to a policy belongs in metadata.annotations. If it is in the labels, or in a Gateway's spec.infrastructure, the routes must
+// fail closed.
 func TestAMisplacedAnnotationCloses(t *testing.T) {
 	const (
-		label   = "{metadata: {labels: {headgate.io/policies: p}}, spec: {"
+		label   = "{metadata: {labels: {headgate.io/policies: p}}, spec: {" // the beginning of an object; the spec follows
 		route   = "parentRefs: [{name: edge}], rules: [{" + toApp + "}]"
 		gateway = "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]"
 	)
@@ -274,6 +283,7 @@ func TestAMisplacedAnnotationCloses(t *testing.T) {
 		"Gateway a/edge": "{spec: {infrastructure: {annotations: {headgate.io/policies: p}}, " + gateway + "}}",
 	} {
 		w := newPolicyWorld(t)
+		// The cases for Gateway API start from a working Gateway and route, and then replace one of the two.
 		if name != "Ingress a/i" {
 			w.Spec("Gateway a/edge", gateway)
 			w.Spec("HTTPRoute a/r", route)
@@ -288,6 +298,7 @@ func TestAMisplacedAnnotationCloses(t *testing.T) {
 // Policies cannot check TCP or TLS passthrough traffic, so a policy with a check, or a missing policy, must block that traffic.
 func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	w := newPolicyWorld(t)
+	// TLS passthrough needs an HTTPS listener. Its address does not matter here.
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
@@ -303,6 +314,7 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	} {
 		w.putGateway(c.gatewayPolicy)
 		w.putWithPolicies("TCPRoute a/tcp", c.routePolicy, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		// An Ingress has no Gateway, so it references the policy of the case directly.
 		ingressPolicy := c.routePolicy
 		if ingressPolicy == "" {
 			ingressPolicy = c.gatewayPolicy
@@ -316,7 +328,8 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	}
 }
 
-// Two Ingresses have the same path. A protected canary gets requests only if the main Ingress has its check too.
+// Two Ingresses have the same path. First, the second Ingress is a canary with a check. It gets requests only if the main Ingress has that
+// check too.
 func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
@@ -339,7 +352,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.expectProblems("add {path: /.well-known/acme-challenge} to its except")
 }
 
-// A rate limit on the Ingress that serves a path does not replace the access control that a competing Ingress asks for.
+// A default policy puts a rate limit on all Ingresses. That limit does not replace the access control that a competing Ingress asks for.
 func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	const limited = "/ policy_limits:a/limit"
 	w := newPolicyWorld(t)
@@ -351,6 +364,7 @@ func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	w.expectRoutes(limited)
 	w.expectProblems("the canary gets no requests")
 
+	// As an ordinary Ingress, a/next loses the path to a/main. The path must close only while the loser's policy restricts access.
 	w.putIngress("a/next", "/", "")
 	w.expectRoutes(limited)
 	w.putIngress("a/next", "/", "check")

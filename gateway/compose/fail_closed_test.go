@@ -10,18 +10,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// newPolicyWorld returns a test cluster with the Service a/app. w.putIngress(name, path, policies, annotations...) routes a path to that
-// Service, and w.putGateway(policies) creates the Gateway a/edge with the listeners "web" (HTTP) and "tcp". The policy spec officeOnly is
-// an IP allow-list, and withKeys requires an API key.
-//
-// w.expectRoutes builds the configuration, and expects one string for each route:
+// These tests run on a policyWorld, which is a fake cluster with the Service a/app. w.expectRoutes runs a build, and expects one string for
+// each route:
 //
 //	"/i"                  the path /i is served without filters
 //	"/ clients:a/office"  the path / is served with the filter "clients" (IP lists) of the EdgePolicy a/office
 //	"/i closed"           the path /i fails closed: it rejects all requests
 
-// Two Ingresses have the same path, and the older one wins. If the loser restricts access and the winner's restriction is of a weaker
-// kind, the path must fail closed. A default policy comes from the gateway's configuration, and applies to both Ingresses.
+// Two Ingresses have the same path, and the older one wins. If the loser restricts access, and the winner's restriction is of a weaker
+// kind, the path must fail closed. For example, a deny-list is weaker than an API key, because it admits every client that it does not
+// name. A default policy comes from headgate.yaml, and applies to both Ingresses.
 func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	const denyList = "denylist-source-range: 198.51.100.7"
 	const denyMetrics = `server-snippet: "location /metrics { deny all; }"`
@@ -46,11 +44,12 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 				w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: c.defaultPolicy}}}
 			}
 			w.Apply("Secret a/keys", someKeys)
-			w.Spec("EdgePolicy a/keys", withKeys)
-			w.Spec("EdgePolicy a/office", officeOnly)
+			w.Spec("EdgePolicy a/keys", withKeys)     // requires an API key from that Secret
+			w.Spec("EdgePolicy a/office", officeOnly) // an IP allow-list
 			w.Spec("EdgePolicy a/ban", "clients: {deny: [198.51.100.7]}")
 			w.Spec("EdgePolicy a/reads", "allow: [{methods: [GET]}]")
 			w.Spec("EdgePolicy a/rate", "limits: [{requests: 10, per: second}]")
+			// putIngress takes the name, the path, the policies and further annotations.
 			w.putIngress("a/winner", "/", c.winnerPolicy, c.winnerAnnotations...)
 			w.putIngress("a/loser", "/", c.loserPolicy)
 			w.expectRoutes(c.want)
@@ -62,7 +61,7 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 // author believes that the targets are protected, so they fail closed.
 func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 	w := newPolicyWorld(t)
-	w.putGateway("")
+	w.putGateway("") // the Gateway a/edge without policies; it has the listeners "web" (HTTP) and "tcp"
 	w.putIngress("a/i", "/i", "")
 	w.Spec("HTTPRoute a/r", "parentRefs: [{name: edge}]", "rules: [{matches: [{path: {value: /r}}], "+toApp+"}]")
 	for _, c := range []struct{ targets, wantIngress, wantRoute string }{
@@ -76,7 +75,7 @@ func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 		{"targetRefs: [{kind: Service, name: app}]", "/i closed", "/r closed"},
 	} {
 		t.Log(c.targets)
-		w.Spec("EdgePolicy a/p", officeOnly, c.targets)
+		w.Spec("EdgePolicy a/p", officeOnly, c.targets) // officeOnly is an IP allow-list
 		w.expectRoutes(c.wantIngress, c.wantRoute)
 	}
 	w.expectProblems("a policy targets this object")
@@ -99,6 +98,7 @@ func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 		w.putIngress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
 		w.putIngress("a/ca", "/c", "", "auth-tls-secret: "+value)
 		w.putIngress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+value)
+		// Here the value stands in the place of a method's settings, or of a whole method.
 		w.Spec("EdgePolicy a/short", "authenticate: [{apiKey: "+value+"}, {hmac: "+value+"}, "+value+"]")
 		r := w.expectRoutes("/a closed", "/b closed", "/c closed", "/d closed")
 		shown := string(composetest.Problems(r))

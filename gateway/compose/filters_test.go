@@ -25,14 +25,15 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 	return &out
 }
 
-// mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
-// it, and at most one common proxy setting.
+// mixedCluster returns n Ingresses with a realistic mix of annotations, and the options to build them. Each Ingress has up to three
+// features, most of them with values that no other Ingress has. It also has at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 	s := snapshotWithHosts(n)             // each host has an Ingress with five paths, and a Service of the same name
 	random := rand.New(rand.NewPCG(1, 2)) // the same cluster each time
 	for i, in := range s.Ingresses {
 		unique := strconv.Itoa(i + 1)
 		service := fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
+		// Each entry is one feature, as the names and values of its annotations.
 		features := [][]string{
 			{"enable-cors", "true", "cors-allow-origin", "https://" + unique + ".example"}, {"custom-headers", in.Name},
 			{"app-root", "/" + unique}, {"permanent-redirect", "https://" + unique + ".example"}, {"from-to-www-redirect", "true"},

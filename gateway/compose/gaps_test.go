@@ -18,13 +18,8 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// These tests cover protection gaps: a protected path loses a conflict, so its requests would reach an unprotected route. That route
-// must then reject ("close") those requests. Objects that are created earlier are older, and win conflicts.
-//
-// A draft is the readable part of an invalid manifest. It is never served, but its restrictions apply to the last good version.
-//
-// w.Spec("Kind namespace/name", entries...) creates or replaces an object from the YAML entries of its spec, and returns it.
-// w.Put stores a ready-made object, or deletes the object if it gets nil. w.Build computes the gateway's routes from all objects.
+// These tests cover protection gaps: a protected path loses a conflict, so its requests would reach an unprotected route. That route must
+// then reject ("close") those requests. An object that a test creates earlier is older, and wins the conflict.
 
 const (
 	officeAllowList    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
@@ -51,6 +46,7 @@ func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	return w
 }
 
+// putIngress creates or replaces an Ingress. name is "namespace/name", and annotations is YAML, or "" for none.
 func putIngress(w *composetest.World, name, annotations, host string, paths ...string) {
 	var list []string
 	for _, path := range paths {
@@ -61,6 +57,7 @@ func putIngress(w *composetest.World, name, annotations, host string, paths ...s
 			annotations, host, strings.Join(list, ", ")))
 }
 
+// putRoute creates or replaces an HTTPRoute of the Gateway a/edge. filters is externalAuthFilter, or "" for a route without filters.
 func putRoute(w *composetest.World, name, filters, host, path string) {
 	w.Spec("HTTPRoute "+name, "parentRefs: [{name: edge, namespace: a}]", fmt.Sprintf("hostnames: [%q]", host),
 		fmt.Sprintf("rules: [{matches: [{path: {value: %q}}], %sbackendRefs: [{name: web, port: 80}]}]", path, filters))
@@ -83,6 +80,7 @@ func closedPaths(r *compose.Result) (list []string) {
 	return list
 }
 
+// wantClosed runs a build, and checks the result of closedPaths. Without further arguments, it checks that nothing is closed.
 func wantClosed(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
 	if r := w.Build(); !slices.Equal(closedPaths(r), want) {
@@ -99,6 +97,8 @@ func TestListenerClientCertificatesCountAsProtection(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 443")
 }
 
+// If a manifest is edited and becomes invalid, headgate keeps serving the last good version of the object. The readable part of the invalid
+// manifest is attached to that version as its Draft. A draft is never served, but its restrictions apply too.
 func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
 	w := worldWithSharedPorts(requireClientCertificates)
 	putIngress(w, "a/site", "", "a.test", "/")
@@ -107,7 +107,8 @@ func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
 	route.Draft = route // an identical draft must not change the result
 	wantClosed(t, w, "site prefix /admin on port 443")
 
-	// Now only the draft of the Gateway requires client certificates.
+	// Replace the Gateway by a version without client certificates, and keep the previous version as its draft. Set the draft after Put, which
+	// resets the object's metadata.
 	lastGood := *worldWithSharedPorts().Snapshot.Gateways[0]
 	draft := w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
@@ -123,8 +124,9 @@ func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 80")
 }
 
-// "younger" loses /admin to "older", which is protected too. The overlapping paths of "site" must stay open.
-func TestAPathThatLostClosesOnlyItsWinner(t *testing.T) {
+// "younger" loses /admin to "older". The winner has an IP allow-list too, so nothing has to be closed. The overlapping paths of "site" must
+// stay open as well.
+func TestALostPathLeavesOverlappingPathsOpen(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "nginx.ingress.kubernetes.io/use-regex: 'true'", "a.test", "/admin/.*", "/")
 	putIngress(w, "a/older", officeAllowList, "a.test", "/admin")
@@ -153,6 +155,7 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 			return w.Spec("Gateway a/edge", "gatewayClassName: us",
 				"listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
 		}
+		// The second call replaces the Gateway that the first call has stored.
 		draft := gateway(c.draft)
 		gateway(c.lastGood).Metadata().Draft = draft
 		putRoute(w, "a/one", "", "a.test", "/")
@@ -163,8 +166,8 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 	}
 }
 
-// The namespace a has too many protected paths to reject one by one. Its own Ingress path is closed entirely instead, and the Ingress
-// of the namespace b is not affected.
+// The HTTPRoutes of the namespace a lose the hostname to the older Ingresses. They have too many protected paths to reject one by one, so
+// the whole path /a of a/site is closed instead. The Ingress of the namespace b is not affected.
 func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
 	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/a")
@@ -176,6 +179,7 @@ func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
 }
 
 func TestListenerClosesIfOnlyItsDraftRequiresClientCertificates(t *testing.T) {
+	// Take the draft from a first cluster, whose Gateway requires client certificates. The test runs on a second cluster.
 	w := worldWithSharedPorts(requireClientCertificates)
 	draft := w.Snapshot.Gateways[0]
 	w = worldWithSharedPorts()

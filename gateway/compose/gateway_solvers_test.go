@@ -21,7 +21,7 @@ func solverWorld() *composetest.World {
 	for _, namespace := range []string{"edge", "shop", "other"} {
 		w.Spec("Service "+namespace+"/app", "ports: [{port: 80}]")
 	}
-	// The Secret "cert" does not exist, because the first certificate has not been issued yet.
+	// The Gateway requests no address (""). Its Secret "cert" does not exist, because the first certificate has not been issued yet.
 	putGateway(w, "edge/edge", "", "{name: http, port: 80, protocol: HTTP, "+all+"}",
 		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, "+all+"}")
 	return w
@@ -40,7 +40,7 @@ func describeSolverPlacement(m *model.Model) string {
 		}
 	}
 	for _, port := range m.Gateways.Ports {
-		// The port lists the hostnames that the Gateway keeps although Ingresses share its address.
+		// Port.Kept lists the hostnames that the Gateway keeps although Ingresses share its address.
 		if port.Kept["shop.example"] != "" {
 			places = append(places, fmt.Sprint(port.Address.Port()))
 		}
@@ -48,8 +48,8 @@ func describeSolverPlacement(m *model.Model) string {
 	return strings.Join(places, ", ")
 }
 
-// A solver for a hostname that a Gateway serves is added to the Gateway's HTTP listener, provided that it is in the namespace of the
-// Gateway or of the route. The names of the cases describe the solver.
+// If a Gateway serves the solver's hostname, the solver is added to the Gateway's HTTP listener. For that, the solver must be in the
+// namespace of the Gateway or of the route. The name of each case describes the solver.
 func TestWhereASolverIsServed(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/t"
 	type object struct{ name, spec string }
@@ -130,9 +130,10 @@ func TestWhereASolverIsServed(t *testing.T) {
 	}
 }
 
-// Like any Ingress rule, a solver takes its hostname away from a server-alias. If the alias had an IP allow-list, its requests must
-// not reach an unprotected HTTPRoute as a result.
+// Like any Ingress rule, a solver takes its hostname away from a server-alias. If the alias had an IP allow-list, its requests must not
+// reach an unprotected HTTPRoute as a result.
 func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
+	// site adds a protected Ingress for main.example, with the alias shop.example. route adds the unprotected HTTPRoute.
 	site := func(w *composetest.World) {
 		w.Apply("Ingress shop/site", `{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: shop.example,
 			nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}}, spec: {ingressClassName: headgate, rules: [{host: main.example,
@@ -157,7 +158,7 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 			"ingressClassName: headgate, rules: [{host: shop.example, http: {paths: [{path: /.well-known/acme-challenge/t, "+
 				"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 		m := w.Build().Model
-		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80")
+		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80") // The description ends with the ports.
 		for _, h := range m.Hosts {
 			for _, r := range h.Routes {
 				servesAllRequests := r.Unavailable == "" && r.Closings == nil // a closing makes the route reject certain requests

@@ -15,9 +15,8 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// A composetest.World is a fake cluster together with the options for building its model. By default, it serves Ingresses on
-// 0.0.0.0:80, and gives Gateways addresses from a pool that starts at 192.0.2.10. Spec and Apply create or replace an object from YAML,
-// and Put(name, nil) deletes it. An object that is created earlier is older.
+// These tests run on a composetest.World, which is a fake cluster. By default, it serves Ingresses on 0.0.0.0:80, and gives Gateways
+// addresses from a pool that starts at 192.0.2.10. An object that a test creates earlier is older.
 
 const onPort80 = "{name: web, port: 80, protocol: HTTP}"
 
@@ -61,16 +60,17 @@ func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 	}
 }
 
-// With WaitsForStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
-// VIP, from before address pools were configured, stays there.
+// With WaitsForStatus, a Gateway is served only after its status records its address. The Gateway a/before-pools has had the hosts' shared
+// VIP in its status since before address pools were configured. It must stay on the addresses that it shares with the Ingresses.
 func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 	vip := netip.MustParseAddr("192.0.2.10")
 	w := composetest.NewWorld()
 	w.Options.Addresses.WaitsForStatus = true
 	w.Options.VIPs = []netip.Addr{vip}
 	putGateway(w, "a/new", "", onPort80)
-	wantPorts(t, w)                                    // No port is open yet.
-	offered := w.Build().Leases[0].Assigned[0].Address // the address from the pool that is to be written to the status
+	wantPorts(t, w) // No port is open yet.
+	// The pool offers 192.0.2.11, because its first address is the VIP. Write the offer into the status, as the daemon would.
+	offered := w.Build().Leases[0].Assigned[0].Address
 	putGateway(w, "a/new", "", onPort80).Status.Addresses = []netip.Addr{offered}
 	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{WrittenByHeadgate: true, Addresses: []netip.Addr{vip}}
 	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/before-pools/web]", "192.0.2.11:80 shared=false map[(any host):a/new/web]")
@@ -81,7 +81,7 @@ func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 func TestAGatewayWithoutItsAddressIsNotServedOnTheHosts(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools[0].Ranges[0].Last = netip.MustParseAddr("192.0.2.10")
-	w.Options.Listeners[0].ProxyProtocol = true
+	w.Options.Listeners[0].ProxyProtocol = true // The Gateway's own address must not inherit this from the Ingresses' listener.
 	putGateway(w, "a/first", "192.0.2.10", onPort80)
 	putGateway(w, "a/second", "192.0.2.10", "{name: web, port: 80, protocol: HTTP, hostname: x.example}")
 	putGateway(w, "b/same", "192.0.2.10", onPort80)
@@ -95,19 +95,21 @@ func TestGatewaysShareTheHostsAddresses(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
 	w.Options.VIPs = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
-	w.Options.HostPorts = []compose.HostPort{{Port: 22}}
+	w.Options.HostPorts = []compose.HostPort{{Port: 22}} // a port that the host itself needs
 	putGateway(w, "a/old", "", onPort80, "{name: more, port: 81, protocol: HTTP}")
 	putGateway(w, "b/young", "192.0.2.1", onPort80, "{name: named, port: 80, protocol: HTTP, hostname: x.example}",
 		"{name: tcp, port: 81, protocol: TCP}", "{name: udp, port: 81, protocol: UDP}", "{name: ssh, port: 22, protocol: HTTP}")
+	// b/young loses its listener "web" to a/old, which also has any hostname on port 80. It loses "tcp" to port 81 of a/old, and "ssh" to the
+	// host.
 	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/old/web]", "0.0.0.0:81 shared=false map[(any host):a/old/more]",
 		"192.0.2.1:80 shared=true map[(any host):a/old/web x.example:b/young/named]", "listen 0.0.0.0:81 proxy=false",
 		"Gateway b/young spec.listeners[0].hostname HostConflict", "Gateway b/young spec.listeners[2].port PortConflict",
 		"Gateway b/young spec.listeners[4].port PortConflict")
 
-	w.Put("Gateway a/old", nil)
+	w.Put("Gateway a/old", nil) // deletes the Gateway
 	w.Put("Gateway b/young", nil)
 	if m := w.Build().Model; m.Gateways != nil || !slices.Equal(m.Listeners, w.Options.Listeners) {
-		t.Errorf("left behind: %v, %v", m.Gateways, m.Listeners)
+		t.Errorf("after deleting all Gateways, these are left: %v, %v", m.Gateways, m.Listeners)
 	}
 }
 
@@ -175,6 +177,7 @@ func TestKubernetesPortsAreReservedOnANode(t *testing.T) {
 		"{name: udp, port: 10250, protocol: UDP}")
 	const port = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"
 	wantPorts(t, w, port, "listen 0.0.0.0:6443 proxy=false")
+	// A Node with the host's address shows that the host is a node. The two TCP listeners then conflict, but the UDP listener does not.
 	w.Put("Node edge", &snapshot.Node{InternalIPs: w.Options.OwnAddresses})
 	wantPorts(t, w, port, "Gateway a/edge spec.listeners[0].port PortConflict", "Gateway a/edge spec.listeners[1].port PortConflict")
 }

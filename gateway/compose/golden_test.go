@@ -69,6 +69,8 @@ func compareOrUpdateGolden(t *testing.T, c *composetest.Case, file string, got [
 	}
 }
 
+// These expressions find what the message of a problem says: that requests fail, that the last good version is served, or that an object is
+// missing.
 var (
 	saysFailure  = regexp.MustCompile(`(answers?|gets?) 50[03]|503 answers|are closed|requests fail|connections are refused`)
 	saysLastGood = regexp.MustCompile(`until then the last good version|meanwhile the last valid`)

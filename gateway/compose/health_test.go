@@ -14,7 +14,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.
+// snapshotWithHealthCheck returns a snapshot with an Ingress and its Service. The Service has an active health check and three pods,
+// 10.0.0.1 to 10.0.0.3. The last pod is terminating.
 func snapshotWithHealthCheck() *snapshot.Snapshot {
 	class := "c"
 	kind := networkingv1.PathTypePrefix
@@ -76,7 +77,7 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 		{"unknown endpoint and other upstream", append(downVerdicts(id, "10.0.0.9"), downVerdicts("n/t/80", "10.0.0.1")...), "", false},
 		{"no verdicts", nil, "", false},
 	} {
-		before := b.Build(s, testNow).Model.Upstreams.Slice()[0]
+		before := b.Build(s, testNow).Model.Upstreams.Slice()[0] // Each case starts from a build without verdicts.
 		next := *s
 		next.HealthCheckResults = c.verdicts
 		result := b.Build(&next, testNow)
@@ -95,7 +96,7 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 			return isAboutService && p.Reason == problem.AllPeersDown && p.Warning
 		})
 		if warned != c.wantWarning {
-			t.Errorf("%s: problems %+v", c.name, result.Problems)
+			t.Errorf("%s: want the warning AllPeersDown exactly if all ready endpoints are down, got %+v", c.name, result.Problems)
 		}
 		if c.wantDown == "" && u != before {
 			t.Errorf("%s: the unchanged upstream was rebuilt", c.name)
@@ -117,6 +118,7 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	}
 }
 
+// downVerdicts returns verdicts which say that port 8080 of each address is down.
 func downVerdicts(upstream string, addresses ...string) []snapshot.Verdict {
 	var list []snapshot.Verdict
 	for _, a := range addresses {

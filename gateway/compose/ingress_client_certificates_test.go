@@ -16,9 +16,6 @@ import (
 
 // As in ingress-nginx, auth-tls-secret requires client certificates for the whole hostname, including the paths of other Ingresses.
 // Here the CA Secret of a/api is missing. Paths that would need a certificate must return 503, and all other paths stay open.
-//
-// newIngress takes the name, the age in hours, the path type, the path, and pairs of annotation names and values. All Ingresses
-// are for the host h.example. servedBy returns the "namespace/name" of the Ingress that serves a path, or else the status.
 func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
@@ -37,11 +34,14 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 		"a login applies only to its own Ingress": {[]string{"auth-url", "http://missing.a.svc/"}, "a/site"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			// All Ingresses are for the host h.example. The number is the age of the Ingress in hours. The arguments after the path are pairs of
+			// annotation names and values.
 			r := buildIngresses(New(options),
 				newIngress("b/older", 9, prefixPath, "/older"), withTLS(newIngress("a/site", 5, prefixPath, "/")),
 				newIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"),
 				newIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
 				newIngress("a/api", 3, prefixPath, "/api", c.annotations...))
+			// The table maps a request path to the Ingress that must serve it, or to the expected status.
 			for path, want := range map[string]string{
 				"/api":                          "503", // its CA Secret or its authentication Service is missing
 				"/":                             c.wantRoot,

@@ -23,8 +23,9 @@ import (
 // ourIngresses() makes the Builder accept the Ingress class "us". Two annotations serve as deliberate mistakes: an auth-url that names
 // the missing Service missing.a.svc, and load-balance with the invalid value "2".
 
-// matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact
-// match wins. A regex wins over the longest matching prefix only if the regex lies under a longer literal prefix.
+// matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact match
+// wins. Otherwise the longest matching prefix wins, unless a matching regex begins with a longer literal prefix. For example, the regex
+// /api/(.*) wins over the prefix /, but the regex /(.*) does not.
 func matchRoute(h *model.Host, path string) *model.Route {
 	var longestPrefix *model.Route
 	longestPrefixLength := -1
@@ -42,7 +43,7 @@ func matchRoute(h *model.Host, path string) *model.Route {
 				longestPrefix = r
 				longestPrefixLength = len(trimmed)
 			}
-		case model.PathRegex:
+		case model.PathRegex: // handled by the second loop
 		}
 	}
 	for _, r := range h.Routes {
@@ -150,6 +151,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
+		// As a regex, the path /admin also matches /ADMIN and /administrator.
 		"use-regex on another Ingress makes all paths of the host regexes": {
 			[]*snapshot.Ingress{
 				site, newIngress("a/admin", 8, prefixPath, "/admin", authURL, missingService),
@@ -158,6 +160,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			},
 			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
 		},
+		// Only a/site has use-regex. The other paths contain special characters, and may be meant literally or as regexes.
 		"special characters beside the regex of another Ingress": {
 			[]*snapshot.Ingress{
 				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"),
@@ -184,6 +187,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			map[string]string{"/admin/x": "503", "/other": "a/site"},
 		},
 		"a path with a line feed": {
+			// Both paths are invalid. Only the first has access control, so only the first is closed.
 			[]*snapshot.Ingress{
 				site, newIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"),
 				newIngress("a/open", 1, prefixPath, "/open\n"),
@@ -225,7 +229,8 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 	}
 }
 
-// /admin.* has an IP allow-list and may be meant as a regex. Its requests must get 503 until the proxy has validated the pattern.
+// The path /admin.* has an IP allow-list. Its Ingress lacks use-regex, but the path may still be meant as a regex. So its requests must get
+// 503 until the proxy has validated the pattern.
 func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	b.StoreRegexVerdicts(map[string]string{"/(.*)": ""}) // "" means that the pattern is valid
@@ -269,7 +274,8 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 				}
 			}
 			check(b)
-			check(b.WithOptions(b.state.Options)) // WithOptions replaces the Builder, as a change of the configuration does
+			// WithOptions replaces the Builder, as a change of the configuration does.
+			check(b.WithOptions(b.state.Options))
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.PersistentState())
 			check(restarted)
@@ -327,6 +333,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 			list = append(list, newIngress(name, age, pathType, pick(t, "path", paths...), annotations...))
 		}
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
+		// Check each Ingress in turn. It matters only for the requests that it rejects when it is built alone.
 		for _, closed := range list {
 			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool {
 				return p.Object.Name == closed.Name && p.Reason == problem.PathConflict

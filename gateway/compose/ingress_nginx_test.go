@@ -15,10 +15,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// compatWorld is a test cluster for checking that Ingresses behave as they did with ingress-nginx. It starts with the Service t/web.
-//
-// Objects are named "Kind namespace/name", and the tests use the namespaces t and u. Apply stores an object from its YAML, Spec from
-// only the entries of its spec, and Put from a Go value. Put with nil deletes the object. An object that is created earlier is older.
+// compatWorld is a fake cluster for checking that Ingresses behave as they do with ingress-nginx. It starts with the Service t/web. The
+// tests use the namespaces t and u. An object that a test creates earlier is older.
 type compatWorld struct {
 	*composetest.World
 	t *testing.T
@@ -105,7 +103,8 @@ func (w compatWorld) setDNSResult(resolution snapshot.Resolution) {
 	w.Snapshot.Resolutions = []*snapshot.Resolution{&resolution}
 }
 
-// An Ingress backend may give a Service's targetPort instead of its port. 9090 does not match, because the Service calls that port "ops".
+// An Ingress backend may give a Service's targetPort instead of its port. 9090 does not match, because the Service refers to that port only
+// by its name, "ops".
 func TestBackendMayNameTargetPort(t *testing.T) {
 	w := newCompatWorld(t)
 	for port, want := range map[string]string{
@@ -114,7 +113,8 @@ func TestBackendMayNameTargetPort(t *testing.T) {
 		w.putIngress("t/a", "h.test", "/", "web:"+port, "")
 		w.expectEndpoints(port, want)
 	}
-	// Now 81 is both the targetPort of "web" and the port of "admin". It must select "admin", which the EndpointSlice maps to 9090.
+	// In this Service, 81 is both the targetPort of "web" and the port of "admin". The backend must select "admin", which the EndpointSlice
+	// maps to 9090.
 	w.Spec("Service t/web", "ports: [{name: web, port: 80, targetPort: 81}, {name: admin, port: 81}]")
 	w.putIngress("t/a", "h.test", "/", "web:81", "")
 	w.expectEndpoints("a port goes before a targetPort", "10.244.0.1:9090")
@@ -180,8 +180,9 @@ func (w compatWorld) expectTLS(step string, name model.HostName, want string) {
 
 const tlsType = "kubernetes.io/tls"
 
-// A Secret of type Opaque can hold a certificate too. Unlike a Secret of type kubernetes.io/tls, the daemon must fetch it by name, so the
-// build lists it in CertificateSecrets. A referenced Secret that is missing is also listed, because it may turn out to be Opaque.
+// A Secret of type Opaque can hold a certificate too. The daemon must fetch such a Secret by name, which it need not do for the type
+// kubernetes.io/tls. So the build lists an Opaque Secret in CertificateSecrets. It also lists a referenced Secret that is missing, because
+// that Secret may turn out to be Opaque.
 func TestCertificateOfTypeOpaque(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -199,7 +200,7 @@ func TestCertificateOfTypeOpaque(t *testing.T) {
 	w.expectTLS("Opaque", "h.test", "t/cert redirect hsts")
 	w.putCertificate("t/cert", tlsType, "h.test")
 	expectFetchedByName("[]")
-	w.Put("Secret t/cert", nil)
+	w.Put("Secret t/cert", nil) // deletes the Secret
 	expectFetchedByName("[t/cert]")
 	w.Put("Ingress t/a", nil)
 	expectFetchedByName("[]")
@@ -215,7 +216,8 @@ func TestCertificateOfAnEntryForOtherHosts(t *testing.T) {
 	w.expectTLS("it is valid", "shop.a.test", "t/cert redirect hsts")
 }
 
-// A host without a certificate uses the certificate of a matching wildcard Ingress in the same namespace.
+// A host without a certificate uses the certificate of a matching wildcard Ingress, if the host's oldest Ingress is in the same namespace
+// as the wildcard Ingress.
 func TestCertificateOfAWildcardIngress(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putIngress("u/other", "other.a.test", "/", "web:80", "")
@@ -294,7 +296,7 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != c.want {
-			t.Errorf("%v: the route for unmatched paths has %q", c, got)
+			t.Errorf("%v: the route for unmatched paths has %q, which differs from the case's last field", c, got)
 		}
 	}
 }
@@ -329,19 +331,20 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
-// Custom error pages must not let rejected clients reach a protected Service. The filter is marked as UpstreamIsProtected if the pages
-// come from such a Service, even when an ExternalName hides that.
+// Custom error pages must not let rejected clients reach a protected Service. If the pages come from such a Service, their filter must be
+// marked as UpstreamIsProtected, even when an ExternalName hides the Service.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")
 	pointAliasAt := func(name string) {
 		w.Spec("Service t/alias", "type: ExternalName", "externalName: "+name, "ports: [{port: 80}]")
 	}
+	// putSite creates an Ingress with an IP allow-list. Its error page for 403 comes from the Service named by pages.
 	putSite := func(backend, pages string) {
 		w.putIngress("t/a", "h.test", "/", backend, "", "whitelist-source-range: 192.0.2.0/24", "custom-http-errors: '403'",
 			"default-backend: "+pages)
 	}
-	expectGuarded := func(step string, want bool) {
+	expectProtected := func(step string, want bool) {
 		t.Helper()
 		route := w.findHost(w.build(), "h.test").Routes[0]
 		f, _ := model.FilterOf[errorpages.Filter](route.Filters)
@@ -351,11 +354,11 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	}
 	putSite("web:80", "alias")
 	pointAliasAt("pages.u.svc.cluster.local")
-	expectGuarded("shared pages", false)
+	expectProtected("shared pages", false)
 	w.putIngress("u/b", "u.test", "/", "pages:80", "", "whitelist-source-range: 192.0.2.0/24")
-	expectGuarded("another Ingress protects them", true)
+	expectProtected("another Ingress protects them", true)
 	pointAliasAt("web.t.svc")
-	expectGuarded("the pages lead to the application", true)
+	expectProtected("the pages lead to the application", true)
 	putSite("alias:80", "web")
-	expectGuarded("the backend leads to the pages", true)
+	expectProtected("the backend leads to the pages", true)
 }

@@ -11,11 +11,12 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// Each distinct TLS setting needs its own nginx server block. Their number is limited for each namespace and in total. When the total
-// is exceeded, a namespace with many server blocks gives one up. The limits are 32 (MaxServersPerNamespace) and 128 (MaxTotalServers).
+// Each distinct TLS setting needs its own nginx server block. A namespace may have 32 server blocks (MaxServersPerNamespace), and all
+// namespaces together 128 (MaxTotalServers). When the total is exceeded, a namespace with many server blocks must give one up.
 func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	var list []*snapshot.Ingress
-	// addIngresses adds Ingresses named i0, i1 and so on. Each has unique ciphers, and is younger than the previous one.
+	// addIngresses adds Ingresses to a namespace. They are named i0, i1 and so on, across all calls. Each has unique ciphers, and is younger
+	// than the previous one.
 	addIngresses := func(namespace string, count int) {
 		for range count {
 			n := len(list)
@@ -39,7 +40,7 @@ func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 			t.Errorf("%d servers, denied %q; want %d, %q", len(r.Model.HostTLS.Servers), got, wantServers, wantDenied)
 		}
 	}
-	addIngresses("a", ingresshost.MaxServersPerNamespace+1)
+	addIngresses("a", ingresshost.MaxServersPerNamespace+1) // i0 to i32
 	check(list, ingresshost.MaxServersPerNamespace, "i32")
 	check(list[1:], ingresshost.MaxServersPerNamespace, "") // Deleting one Ingress makes room for i32.
 	// Four full namespaces use up the total, and then a fifth asks for one more server block.

@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// An Ingress has a snippet with 1,900 rules, and 1,000 paths. The build must not copy the snippet for each path. The host exceeds its
-// size limit, so only some of the paths are served.
+// An Ingress has 1,000 paths, and a snippet with 1,900 rules. The build must not copy the snippet for each path. The encoded host would
+// exceed its size limit, so only some of the paths are served.
 func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	var snippet strings.Builder
 	for i := range 1900 {
@@ -29,7 +29,7 @@ func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	}
 	const mebibyte, maxMiB = 1 << 20, 40
 	if used := (after.TotalAlloc - before.TotalAlloc) / mebibyte; used > maxMiB {
-		t.Errorf("the build allocated %d MiB", used)
+		t.Errorf("the build allocated %d MiB, want at most 40", used)
 	}
 }
 

@@ -10,9 +10,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The policies of a namespace share a memory quota, which here fits a single IP range. Older policies are served first, and equal
-// lists count once. So n/b and n/c fit, n/a fits only after they are deleted, and the namespace n-2 is not affected.
+// The policies of a namespace share a memory quota, which here fits a single IP range. Older policies are served first, and equal lists
+// count once. So n/b and n/c fit together, and n/a fits only after both are deleted. The namespace n-2 has its own quota.
 func TestPolicyMemoryIsLimitedPerNamespace(t *testing.T) {
+	// policy returns an EdgePolicy whose allow-list has one address, 192.0.2.<lastOctet>.
 	policy := func(namespace, name string, ageHours, lastOctet int) *snapshot.EdgePolicy {
 		return &snapshot.EdgePolicy{
 			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour)},

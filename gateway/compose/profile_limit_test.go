@@ -15,8 +15,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests cover the limits on profiles. A profile is a combination of proxy settings, such as buffer sizes, that needs its own
-// section of nginx.conf. The Ingress class "us" belongs to headgate, and ourIngresses() makes the builder serve it.
+// These tests cover the limits on profiles. A profile is a combination of proxy settings, such as buffer sizes, that needs its own section
+// of nginx.conf. The Ingress class "us" belongs to headgate.
 
 // annotatedIngress returns an Ingress for <name>.example that was created in the given year. annotations alternates between names and
 // values.
@@ -54,7 +54,8 @@ func snapshotWithIngresses(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 	return s
 }
 
-// servedAndRejected returns the names of the Ingresses that have a backend, and the names of those that exceed their namespace's limit.
+// servedAndRejected returns the names of the Ingresses that have a backend, and the names of the Ingresses that exceed their namespace's
+// limit of profiles. A name appears once for each path, and the names are separated by spaces.
 func servedAndRejected(r *Result) (served, rejected string) {
 	var servedNames, rejectedNames []string
 	for _, h := range r.Model.Hosts {
@@ -81,7 +82,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	c := annotatedIngress("n", "c", 2022, size, "128k")
 	dSameAsA := annotatedIngress("n", "d", 2023, size, "64k")
 	eOtherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
-	// The settings of the next two Ingresses do not count towards the limit.
+	// The next two Ingresses have common settings, which do not count towards the limit.
 	fBodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
 	gCommonSettings := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	zOldest := annotatedIngress("n", "z", 2010, size, "256k")
@@ -105,7 +106,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	}
 }
 
-// If all namespaces together exceed the total limit, the namespace with few profiles keeps all of them.
+// If all namespaces together exceed the total limit, the namespace m, which needs only one profile, must keep it.
 func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.MaxTotalProfiles = 4
@@ -123,8 +124,8 @@ func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	}
 }
 
-// An identity is a set of TLS settings for a backend, including its server name, and needs a profile. One Ingress with five Services
-// therefore needs five. The two identities above the limit must be left out of the model.
+// An identity is a set of TLS settings for a backend, including the backend's server name. Each identity needs its own profile, so one
+// Ingress with five Services needs five. The limit here is three, and the other two identities must be left out of the model.
 func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	in := annotatedIngress("n", "a", 2020, "backend-protocol", "HTTPS", "proxy-ssl-secret", "peers", "proxy-ssl-server-name", "on")
 	s := snapshotWithIngresses(in)
@@ -178,12 +179,13 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		t.Error("the Ingress of the other namespace is not served")
 	}
 	if n := len(r.Model.Profiles); n != core.MaxProfiles+1 {
-		t.Errorf("%d profiles", n)
+		t.Errorf("the model has %d profiles, want one for each served Ingress", n)
 	}
 	if slices.Contains(r.Model.Profiles, model.Profile{}) {
 		t.Error("the default profile is counted")
 	}
 
+	// countAllocations measures a full build, and an incremental build in which only the Ingress m/good changes.
 	countAllocations := func(ingresses []*snapshot.Ingress) (fullBuild, change float64) {
 		edited := annotatedIngress("m", "good", 2026)
 		current := snapshotWithIngresses(append(slices.Clone(ingresses), good)...)

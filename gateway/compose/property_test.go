@@ -20,7 +20,7 @@ import (
 	"headgate/internal/sorted"
 )
 
-// ourIngresses returns a source that accepts Ingresses whose class or controller is "us".
+// ourIngresses returns the value for Options.Sources that makes a Builder serve the Ingresses whose class or controller is "us".
 func ourIngresses() []claim.Source {
 	return []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}}}
 }
@@ -84,7 +84,7 @@ var (
 	someSecrets    = []string{"c", "d"}
 )
 
-// edit changes one object, or removes it.
+// edit creates, replaces or removes one random object. certificates are the TLS Secrets to choose from.
 func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	namespace := pick(t, "namespace", someNamespaces...)
 	remove := oneIn(t, "remove", 5)
@@ -118,7 +118,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 			s.Key = key
 			return &s
 		})
-	case "classless":
+	case "classless": // changes the record of which Ingresses without a class are served
 		w.classless = pick(t, "classless", nil, &snapshot.Classless{}, &snapshot.Classless{All: true},
 			&snapshot.Classless{Served: []snapshot.Key{{Namespace: "m", Name: "i"}, {Namespace: "n", Name: "i"}, {Namespace: "n", Name: "j"}}})
 	case "dns":
@@ -145,6 +145,7 @@ func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 	for _, c := range checks {
 		for _, p := range c.Peers {
 			if oneIn(t, "down", 3) {
+				// One in five of these results says that the endpoint is up.
 				verdicts = append(verdicts, snapshot.Verdict{
 					Upstream: string(c.Upstream), Address: p.Address, Down: !oneIn(t, "verdict", 5),
 				})
@@ -186,7 +187,7 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"},
 		{"proxy-ssl-secret", "d"},
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
-	}) // About one annotation in thirty is invalid.
+	}) // About one annotation in thirty is invalid, such as load-balance: perhaps.
 	for _, a := range rapid.SliceOfN(someAnnotations, 0, 4).Draw(t, "annotations") {
 		in.Annotations["nginx.ingress.kubernetes.io/"+a.name] = a.value
 	}
@@ -272,8 +273,8 @@ func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 	return s
 }
 
-// The Builder's caches must never change its result. After each batch of random edits, the incremental build must equal a full build
-// by a new Builder that has inherited the same last good versions. Those are the earlier, valid versions of objects that are now invalid.
+// The Builder's caches must never change its result. After each batch of random edits, the incremental build must equal a full build by a
+// new Builder. The new Builder inherits only what cannot be computed from the objects, such as their last good versions.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates := testCertificates()
 	acme := claim.ACME{On: true, Namespaces: []string{"m"}}
@@ -283,7 +284,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		ACME:                acme,
 		Settings:            model.Settings{DefaultCertificate: "n/c"},
 		Listeners:           []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
-		// A profile is a set of nginx proxy settings. The empty profile is named "p", so that the test can reject it by that name.
+		// The profile without any settings gets the name "p", so that the test can reject it by that name below.
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
 				return "p"
@@ -319,13 +320,15 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(builder)
 			got, want := builder.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
+			// The Builder also caches the last good versions for PersistentState. That cache must match what its stages hold.
 			kept := builder.PersistentState()
 			if !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) ||
 				!slices.Equal(kept.BackendSecrets, builder.certs.LastGoodBackendSecrets()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.randomizeHealth(t, got.HealthChecks.Slice())
-			// Imitate the proxy: it validates the regexes, rejects a profile, or has not responded yet.
+			// Imitate the proxy. In the cases 0 to 2 it validates the regexes, and in case 3 it rejects a profile. In the remaining cases, it has
+			// not responded yet.
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
 				verdicts := map[string]string{}
@@ -341,7 +344,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			}
 		}
 	}
-	// It took 30 to 480 random clusters to detect a missing cache invalidation, and rapid.Check tries only 100.
+	// rapid.Check tries only 100 random clusters, and detecting a missing cache invalidation can take 30 to 480. So run it six times.
 	for range 6 {
 		rapid.Check(t, check)
 	}

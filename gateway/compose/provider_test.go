@@ -13,20 +13,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A composetest.World is an in-memory cluster. Spec stores an object with the given spec, and Build computes what headgate serves.
-// A build does no I/O. It lists the providers to fetch and the names to resolve, and the daemon later supplies the results in
+// A build does no I/O. It lists the identity providers to fetch and the names to resolve, and the daemon later supplies the results in
 // Snapshot.Providers and Snapshot.Resolutions. These tests fill in those results by hand.
 
 // The status of a JWT policy follows the state of its identity provider: pending, ready, failing. No route uses the policy, so the
 // provider's keys are fetched but not sent to nginx (Model.Shared stays empty).
 func TestAPolicyFollowsItsProvider(t *testing.T) {
-	w := composetest.NewWorld()
+	w := composetest.NewWorld() // a fake cluster; Build computes what headgate serves
 	w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)
 	// expectState builds, checks the provider's state, and returns the description of how the provider's keys are fetched.
 	expectState := func(want edgepolicy.ProviderState) *provider.Fetch {
 		t.Helper()
 		r := w.Build()
-		w.Snapshot = new(*w.Snapshot) // Copy the snapshot, because the Builder keeps the old one to detect changes.
+		// The test edits the snapshot next. It must edit a copy, because the Builder keeps the old snapshot to detect changes.
+		w.Snapshot = new(*w.Snapshot)
 		if status := r.Policies[0]; status.Provider != want || status.Served == nil {
 			t.Fatalf("status %+v, want a served policy with the provider state %d", status, want)
 		}
@@ -53,6 +53,7 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	if server.Upstream != "" || server.RefusalReason == "" {
 		t.Errorf("the key server is %+v, want a refusal instead of an upstream", server)
 	}
+	// A later fetch fails, while the earlier keys are still known.
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Err: "it is down"}}
 	expectState(edgepolicy.ProviderFailing)
 
@@ -62,8 +63,8 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	}
 }
 
-// If DNS does not know an identity provider, headgate calls it through its own listener. Any namespace can cause such calls by writing
-// a policy, so they must not use loopback, where they would pass an allow-list that admits only 127.0.0.1.
+// If DNS does not know the name of an identity provider, headgate calls the provider through one of its own listeners. Any namespace can
+// cause such calls by writing a policy. So the calls must not use loopback, where they would pass an allow-list that admits only 127.0.0.1.
 func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 	for _, c := range []struct {
 		name, listener string

@@ -35,16 +35,14 @@ endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
 
 // An edge host can reach a pod directly over an IP route, through a NodePort, or through the Service's cluster IP. The choice (a
 // reach.Way) depends on the annotation, on the Service, and on whether the node's pods are reachable.
-//
-// For example, "nodeport 10.50.0.11:30080 1s" expects the NodePort of n1, with a Reconnect time of 1 s: the short connect timeout after
-// which the proxy tries a new connection.
 func TestEndpointAddressDependsOnReachability(t *testing.T) {
 	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
 	for _, c := range []struct {
-		mode, spec string
+		mode, spec string      // the Service's annotation headgate.io/reach, and its spec
 		pods       reach.State // whether the pod network is reachable
-		// want is the way, the address, the upstream's Reconnect time, and its health check if it has one. problem is a part of the expected
-		// problem message.
+		// want has the way, the endpoint's address, the upstream's field Reconnect, and the port and path of its health check if it has one.
+		// Reconnect is a short connect timeout, after which the proxy tries a new connection. For example, "nodeport 10.50.0.11:30080 1s" is the
+		// NodePort of n1, with a timeout of 1 s. problem is a part of the expected problem message.
 		want, problem string
 	}{
 		{"auto", nodePort, reach.Up, "route 10.244.1.2:80 1s", ""},
@@ -95,10 +93,11 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%v: want a problem with %q, got %v", c, c.problem, r.Problems)
 		}
-		// A planner computes the table from Result.Backends. If the table changed those backends in turn, the two would loop forever.
+		// In the daemon, a planner computes the table from Result.Backends, and the next build uses that table. If the table changed the backends
+		// in turn, the planner and the builder would trigger each other forever.
 		planned := *r.Backends.Slice()[0]
-		planned.NeedsCompanion = false // This field may depend on the table, because the planner does not read it.
-		needsRebuild := b.SetReachability(table, nil)
+		planned.NeedsCompanion = false                // This field may depend on the table, because the planner does not read it.
+		needsRebuild := b.SetReachability(table, nil) // The same table again must not call for another build.
 		if needsRebuild || !planned.Equal(builtWithoutTable.Backends.Slice()[0]) {
 			t.Errorf("%v: builds and plans would never converge", c)
 		}
@@ -117,7 +116,7 @@ func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
 		result := compose.New(composetest.Defaults()).Build(s, composetest.Now())
 		endpoint := result.Backends.Slice()[0].Endpoints[0]
 		if endpoint.ManuallyWritten != want {
-			t.Errorf("selector %s: ByHand is %t, want %t", selector, endpoint.ManuallyWritten, want)
+			t.Errorf("selector %s: ManuallyWritten is %t, want %t", selector, endpoint.ManuallyWritten, want)
 		}
 	}
 }

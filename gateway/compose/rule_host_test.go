@@ -55,12 +55,14 @@ func routeMeta(namespace, name string) snapshot.Meta {
 	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
 }
 
+// decode parses YAML fields, such as "name: a, port: 80", into a struct.
 func (f *routeFixture) decode(fields string, into any) {
 	if err := yaml.UnmarshalStrict([]byte("{"+fields+"}"), into); err != nil {
 		f.tb.Fatal(err)
 	}
 }
 
+// newRoute returns an HTTPRoute that is attached to the fixture's Gateway. fields is YAML for the rest of its spec.
 func (f *routeFixture) newRoute(namespace, name, fields string) *snapshot.HTTPRoute {
 	r := &snapshot.HTTPRoute{Meta: routeMeta(namespace, name)}
 	f.decode(`parentRefs: [{name: edge, namespace: shop}], `+fields, &r.Spec)
@@ -132,6 +134,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		}
 		// Only these objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
 		const maxNewObjects = 5
+		// The encoder reuses unchanged objects, so an object is new if the last state does not have its pointer.
 		fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
 		if len(fresh) > maxNewObjects {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
@@ -143,8 +146,8 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	}
 }
 
-// checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. In that state, a pointer is a name
-// that maps to the hash of an encoded body.
+// checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. In that state, a name such as
+// "host/a.test" is called a pointer. It maps to a hash, under which the encoded object (the body) is stored.
 func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *model.Host) {
 	t.Helper()
 	hashByPointer := map[string]string{}
@@ -171,8 +174,8 @@ func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *m
 	}
 }
 
-// The namespace blog adds more rules to a host than its share allows. Its youngest route then rejects all requests under its path
-// prefix, while its older routes and the other namespace are still served.
+// The namespace blog adds 20 routes with 64 matches each to one host, which is more than its share allows. Its youngest route must reject
+// all requests under its path prefix. Its older routes and the other namespace must still be served.
 func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	fixture := newRouteFixture(t)
 	for i := range 20 {
@@ -199,7 +202,7 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 		t.Errorf("the youngest route matches %+v, want a placeholder for /r19", youngest.Match)
 	}
 	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Object.Name == "r19" && p.Reason == problem.TooManyPaths }) {
-		t.Errorf("it is not reported: %v", r.Problems)
+		t.Errorf("no problem reports the route r19: %v", r.Problems)
 	}
 }
 
@@ -251,7 +254,7 @@ func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
 			for i := range 5000 {
 				fixture.put(route(i, "a"))
 			}
-			reconcile := fixture.newReconciler()
+			reconcile := fixture.newReconciler() // imitates one pass of the daemon
 			reconcile()
 			versions := []*snapshot.HTTPRoute{route(2500, "b"), route(2500, "a")}
 			b.ReportAllocs()

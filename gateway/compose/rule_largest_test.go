@@ -26,16 +26,18 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// largestRoute describes a worst-case HTTPRoute. It has 16 rules, and 16,384 combinations of listeners, hostnames, matches and backends.
+// largestRoute describes a worst-case HTTPRoute with 16 rules. In each case below, 16 × gateways × listeners × hostnames × matches ×
+// backends is 16,384.
 type largestRoute struct {
-	gateways, listeners, hostnames int
-	matches, backends              int    // of each rule
+	gateways, listeners, hostnames int    // the numbers of Gateways, of listeners in each Gateway, and of the route's hostnames
+	matches, backends              int    // the numbers of matches and of backends in each rule
 	match, filters                 string // YAML for the extra conditions of each match, and for the filters
 }
 
 // largestRoutes returns the worst cases by name. In the names, a "pair" is a listener and a hostname, which form one virtual host.
 func largestRoutes() map[string]largestRoute {
 	values := listOf(16, "{name: v#, value: some-value-#}")
+	// Each entry says what the route's rules contain. Below, it is combined with two sets of counts.
 	contents := map[string]largestRoute{
 		"plain":      {filters: "[]"},
 		"conditions": {filters: "[]", match: "method: GET, headers: " + values + ", queryParams: " + values},
@@ -59,7 +61,7 @@ func largestRoutes() map[string]largestRoute {
 	return all
 }
 
-// newFixture returns a cluster with the Gateways that the route attaches to.
+// newFixture returns a fake cluster with the Gateways that the route attaches to. The cluster has the Services a and b.
 func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 	fixture := newRouteFixture(tb)
 	fixture.snapshot.Gateways = nil
@@ -88,11 +90,12 @@ func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.
 	return r
 }
 
-// newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for
-// nginx, and records that update as applied. In nginx, a "body" is an encoded object that is stored under its hash, and a "pointer" maps a
-// name such as "host/a.test" to a hash. So equal hosts can share one body.
+// newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for nginx,
+// and records that update as applied.
 func (f *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
 	builder, encoder := compose.New(f.options), luastate.NewEncoder()
+	// applied is the state in nginx. A "body" is an encoded object that is stored under its hash, and a "pointer" maps a name such as
+	// "host/a.test" to a hash. So equal hosts can share one body.
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
 	return func() (*compose.Result, plan.Delta) {
 		r := f.build(builder)
@@ -120,6 +123,7 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 		reconcile := fixture.newReconciler()
 		fixture.put(largest.newRoute(fixture, "a"))
 		reconcile()
+		// Change all backends from the Service a to the Service b, and look at the update that this causes.
 		fixture.put(largest.newRoute(fixture, "b"))
 		r, delta := reconcile()
 		hosts := r.Model.Hosts
@@ -139,11 +143,13 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 
 // Several hosts share the rules of the route "wide". Adding the route "narrow" to one of them must not change the others.
 func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
-	for _, matches := range []int{1, 64} { // One match is encoded inside the host; 64 are split into separate pages.
+	// The routes for one match are encoded inside the host's object. Those for 64 matches are split into separate objects, called pages.
+	for _, matches := range []int{1, 64} {
 		fixture := newRouteFixture(t)
 		rules := "rules: [{matches: " + listOf(matches, "{path: {value: /m#}}") + ", backendRefs: [{name: a, port: 80}, {name: b, port: 80}]}]"
 		builder, encoder := compose.New(fixture.options), luastate.NewEncoder()
 		for step, r := range []*snapshot.HTTPRoute{
+			// newRoute takes the namespace, the name and the fields of the spec. The last two steps replace the two routes.
 			fixture.newRoute("shop", "wide", "hostnames: [a.test, b.test, c.test], "+rules),
 			fixture.newRoute("blog", "narrow", "hostnames: [b.test], rules: [{backendRefs: [{name: a, port: 80}]}]"),
 			fixture.newRoute("shop", "wide", "hostnames: [b.test, d.test], "+rules),
@@ -183,8 +189,10 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 	return summary.Routes
 }
 
+// If the auth-url depends on the hostname, two hosts of one HTTPRoute call different servers, and must not share their route.
 func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
-	// want lists the authentication servers that a.test and b.test call. "" means the gateway itself.
+	// want lists the authentication servers that a.test and b.test call. "" means that the URL names the requested host itself, so the gateway
+	// serves the call without an upstream.
 	for url, want := range map[string][]string{
 		"http://auth.$host/check": {"auth.a.test", "auth.b.test"},
 		"http://b.test/check":     {"b.test", ""},

@@ -17,12 +17,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// These tests check that the proxy's limited resources are shared fairly between namespaces. The namespace n asks for too much, and
-// the namespace m must not suffer. annotatedIngress takes a namespace, a name, the year of creation, and pairs of annotation names and
-// values. Its Ingress routes <name>.example to the Service "s".
-//
-// The proxy gets each host and each upstream as one encoded record of limited size. A route whose field Unavailable is set fails
-// closed: it returns 503 instead of reaching a backend. Some tests lower a limit in the builder's state, to reach it with few objects.
+// These tests check that the proxy's limited resources are shared fairly between namespaces. The namespace n asks for too much, and the
+// namespace m must not suffer. Some tests lower a limit in the builder's state, to reach that limit with few objects.
 
 // withHostAndPaths replaces the hostname and the paths of an Ingress.
 func withHostAndPaths(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
@@ -46,7 +42,8 @@ func longPaths(prefix string, count, length int) []string {
 	return paths
 }
 
-// checkHostRecord returns the encoded record that the proxy gets for a host. It fails the test if the record is missing or too large.
+// checkHostRecord returns the encoded record that the proxy gets for a host. The proxy limits the size of each record, so the function
+// fails the test if the record is too large or missing.
 func checkHostRecord(t *testing.T, r *Result, name string) string {
 	t.Helper()
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
@@ -72,11 +69,13 @@ func objectsWithProblem(r *Result, reason problem.Reason) string {
 	return strings.Join(names, " ")
 }
 
-// misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if the
-// requests reach the path's own route or get 503.
+// misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if all is
+// well: the requests reach the path's own route, or fail closed with 503 because the route is marked as Unavailable.
 func misroutedTo(h *model.Host, path string) string {
-	const segmentEnd = `(?:/|\z)` // ends a path prefix that was converted to a regex
-	route := matchRoute(h, path)
+	// On a host with regexes, a path prefix is converted to a regex that ends with segmentEnd. Without that ending and in lowercase, the
+	// pattern of the path's own route equals the path.
+	const segmentEnd = `(?:/|\z)`
+	route := matchRoute(h, path) // imitates the proxy's router
 	switch {
 	case route == nil:
 		return "nothing"
@@ -86,6 +85,7 @@ func misroutedTo(h *model.Host, path string) string {
 	return route.Source.Namespace + "/" + route.Source.Name
 }
 
+// countServed returns how many routes of a namespace are served on a host, as opposed to failing closed.
 func countServed(h *model.Host, namespace string) int {
 	count := 0
 	for _, r := range h.Routes {
@@ -100,6 +100,8 @@ func countServed(h *model.Host, namespace string) int {
 // before. The greedy namespace keeps its oldest paths, and requests for its other paths must not reach another route.
 func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	const host = "shared.example"
+	// annotatedIngress takes a namespace, a name, the year of creation, and optional pairs of annotation names and values. Its Ingress routes
+	// <name>.example to the Service "s". The Ingresses of the namespace m are the youngest, so age does not help them.
 	shop := withHostAndPaths(annotatedIngress("m", "shop", 2026), host, "/shop", "/admin")
 	site := withHostAndPaths(annotatedIngress("m", "site", 2027), host, "/")
 	for name, c := range map[string]struct {
@@ -206,8 +208,9 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 	plainSegment := rapid.SampledFrom(plain)
 	regexSegment := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
 	rapid.Check(t, func(t *rapid.T) {
-		path := func(of *rapid.Generator[string]) string {
-			joined := strings.Join(rapid.SliceOfN(of, 1, 4).Draw(t, "path"), "")
+		// path joins one to four random segments.
+		path := func(segments *rapid.Generator[string]) string {
+			joined := strings.Join(rapid.SliceOfN(segments, 1, 4).Draw(t, "path"), "")
 			return "/" + strings.TrimPrefix(joined, "/")
 		}
 		regexes := rapid.Bool().Draw(t, "regexes")
@@ -350,7 +353,7 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 			for i := range count {
 				// Use long IPv6 addresses, which need the most space. The last three bytes number the endpoint.
 				bytes := netip.MustParseAddr("fd11:2222:3333:4444:5555:6666:7777:8888").As16()
-				number := 0x100000 + i
+				number := 0x100000 + i // The offset avoids leading zeros, which would shorten the text of the address.
 				bytes[13], bytes[14], bytes[15] = byte(number>>16), byte(number>>8), byte(number)
 				out.Endpoints = append(out.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{netip.AddrFrom16(bytes)}, Ready: true, Serving: true})
 			}

@@ -22,7 +22,8 @@ func (routeSource) Kind() string { return "Route" }
 
 func (s routeSource) NewReader() claim.Reader { return s }
 
-// Read passes the pending changes to the builder. ownersChanged is always false, because Owns always gives the same result.
+// Read passes the pending changes to the builder. ownersChanged would tell the builder to call Owns again for all objects. It is always
+// false, because Owns always gives the same result.
 func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) (ownersChanged bool) {
 	for key, c := range s {
 		change(claim.Key{Kind: s.Kind(), Key: key}, c)
@@ -85,7 +86,7 @@ func TestObjectsOfTwoKindsShareAName(t *testing.T) {
 		t.Errorf("problems %v, want %s", r.Problems, conflict)
 	}
 
-	// The Ingress is deleted while the Route is broken: the Route keeps its last good version.
+	// The Ingress is deleted, and an edit makes the Route invalid. The Route keeps its last good version, and so gets /both too.
 	routes[web.Key] = routeClaim(web.Key, "/new")
 	routes[web.Key].InvalidReason = "broken"
 	expect(buildIngresses(b), "[] [a/web] /both=Route /own=Route")

@@ -15,8 +15,8 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	b := New(Options{Sources: ourIngresses(), Deny: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}})
 	const ageHours = 1
 	buildIngresses(b, newIngress("a/admin", ageHours, prefixPath, "/", "auth-url", "https://auth.example/"))
-	// expectTarget makes auth.example resolve to the addresses, if any are given, and checks where authentication requests go: to "peers"
-	// followed by the endpoints, or to "this gateway". "503" means that the route fails closed.
+	// expectTarget makes auth.example resolve to the addresses, if any are given, and checks where authentication requests go. want is "peers"
+	// followed by the endpoints, or "this gateway", or "503" if the route fails closed.
 	expectTarget := func(want string, addresses ...netip.Addr) {
 		t.Helper()
 		s := *b.state.Inputs.LastSnapshot // a copy of the last build's snapshot
@@ -24,7 +24,7 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 			s.Resolutions = []*snapshot.Resolution{{Name: "auth.example", Addresses: addresses}}
 		}
 		r := b.Build(&s, testNow)
-		got := servedBy(r, "/") // "503" if the route fails closed
+		got := servedBy(r, "/") // stays "503" if the route fails closed, because such a route has no filters
 		// basicauth.Filter also implements auth-url. Without an upstream, it sends its requests to the gateway itself.
 		if auth, found := model.FilterOf[basicauth.Filter](r.Model.Hosts[0].Routes[0].Filters); found {
 			got = "this gateway"
@@ -43,7 +43,7 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	expectTarget("peers") // The name is not resolved yet.
 	expectTarget("503", denied)
 	expectTarget("peers 192.0.2.1:443", good, denied)
-	// The address now belongs to the edge host itself. The other two arguments would list API servers and other edge hosts.
+	// The address "good" becomes an address of the edge host itself. The other two arguments would list API servers and other edge hosts.
 	b.ForbidBackendAddresses([]netip.Addr{good}, nil, nil)
 	expectTarget("this gateway")
 }

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
-// An entry of spec.except exempts requests from a policy's access checks. The table maps an invalid JSON value of the entry's clients
-// field to a part of the expected message. readPolicy parses the spec of an EdgePolicy, and "maintenance" serves as its access check.
+// An entry of spec.except exempts requests from a policy's access checks. The table maps an invalid JSON value of the entry's field
+// "clients" to a part of the expected message.
 func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 	for clients, want := range map[string]string{
 		`[]`:                    "spec.except[0].clients: the list is empty",
@@ -17,6 +17,7 @@ func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 		`["10.0.0.0/8", "DE"]`:  `spec.except[0].clients[1]: "DE" is not an IP address or a network`,
 		`["0.0.0.0/0", "::/0"]`: "the networks contain every IP address",
 	} {
+		// readPolicy parses the spec of an EdgePolicy. The block "maintenance" serves as the policy's access check.
 		policy := readPolicy(`{"maintenance": {}, "except": [{"path": "/a", "clients": ` + clients + `}]}`)
 		if got := blocktest.FormatProblems(policy.Problems); !policy.Invalid || !strings.Contains(got, want) {
 			t.Errorf("%s: invalid: %t\n%swant %q", clients, policy.Invalid, got, want)
@@ -34,8 +35,9 @@ func TestExceptionWithClientsDoesNotExemptOtherClients(t *testing.T) {
 	if policy.Exempts("/a") { // asks whether the path is exempt for all clients
 		t.Error("the path counts as public")
 	}
-	// During an upgrade, an nginx worker of release 0.3 may receive the exception. It ignores the JSON field "from", which holds the
-	// client IPs. The method "" matches no request, so such a worker exempts nobody instead of everybody.
+	// During an upgrade, an nginx worker of release 0.3 may receive the exception. That release ignores the JSON field "from", which holds the
+	// client IPs, and would exempt every client. So the JSON also has the method "", which matches no request, and such a worker exempts
+	// nobody.
 	for _, exception := range policy.Exceptions {
 		if encoded := string(filter.Encode(exception)); !strings.Contains(encoded, `"methods":[""],"from":{`) {
 			t.Errorf("the exception is pushed as %s", encoded)

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// readPolicy parses the EdgePolicy shop/p with the given JSON as its spec.
+// readPolicy parses the EdgePolicy shop/p with the given JSON as its spec. all.Kinds lists every kind of filter that headgate has.
 func readPolicy(spec string) *Policy {
 	return Read(&snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}}, Spec: []byte(spec)}, all.Kinds())
 }
@@ -61,6 +61,7 @@ func TestAccessChecksGetNormalizedExceptions(t *testing.T) {
 	if p.Invalid {
 		t.Fatalf("the policy should be valid:\n%s", blocktest.FormatProblems(p.Problems))
 	}
+	// A filter's origins name the policies that it comes from, each with its exceptions.
 	if got := filter.Origins(p.Blocks[0].Filters[0]); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

@@ -11,11 +11,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24, and keeps the results and the history of released addresses.
+// fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24.
 type fakeCluster struct {
 	t       *testing.T
-	leases  []Lease
-	history History
+	leases  []Lease // the result of the last allocation: the addresses of each Service
+	history History // the released addresses, with their former owners
 }
 
 // applyAndExpect makes the listed Services the only Services in the cluster, oldest first, and checks their addresses.
@@ -23,7 +23,9 @@ type fakeCluster struct {
 func (c *fakeCluster) applyAndExpect(want string) {
 	c.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
-	for range 2 { // The first allocation assigns an address. The second finds it in the status, and serves it.
+	// With WaitsForStatus, an address is served only once it is in the Service's status. So the first allocation assigns the address, and the
+	// second finds it in the status and serves it.
+	for range 2 {
 		in := Input{Config: Config{Pools: []Pool{pool}, WaitsForStatus: true}, Previous: c.leases}
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
@@ -31,6 +33,7 @@ func (c *fakeCluster) applyAndExpect(want string) {
 				Kind: "Service", Meta: &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}},
 				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
 			}
+			// Imitate the status writer: copy the addresses from the last allocation into the Service's status.
 			if at := slices.IndexFunc(c.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
 				service.Addresses.Status.Addresses = IPsOf(c.leases[at].Assigned)
 			}
@@ -54,7 +57,7 @@ func TestRecreatedServicesGetTheirAddressesBack(t *testing.T) {
 	cluster := &fakeCluster{t: t}
 	cluster.applyAndExpect("www=20 mail=21 dns=22 db=23")
 	cluster.applyAndExpect("")
-	// A new gateway host only knows the history in its text form. It must skip the invalid line, and make the same choices.
+	// Another edge host gets the history only in its text form. It must skip the invalid line, and make the same choices.
 	newHost := &fakeCluster{t: t, history: ParseHistory("not a record\n" + cluster.history.Text())}
 	for _, host := range []*fakeCluster{cluster, newHost} {
 		host.applyAndExpect("db=23")
@@ -67,12 +70,15 @@ func TestAFreedAddressIsReusedLast(t *testing.T) {
 	cluster.applyAndExpect("a=20 b=21 c=22 d=23")
 	cluster.applyAndExpect("a=20 b=21 d=23")
 	cluster.applyAndExpect("b=21 d=23")
-	cluster.applyAndExpect("d=23 new=24")                         // An address that has never been used comes first.
-	cluster.applyAndExpect("d=23 new=24 newer=22")                // Next is the address that was released longest ago.
-	cluster.applyAndExpect("d=23 new=24 newer=22 newest=21 a=20") // The recreated "a" gets 20 back, although "newest" is older.
-	cluster.applyAndExpect("d=23 newer=22 c=20")                  // The former address of "c", 22, is in use.
+	cluster.applyAndExpect("d=23 new=24")          // An address that has never been used comes first.
+	cluster.applyAndExpect("d=23 new=24 newer=22") // Next is the address that was released longest ago.
+	// "newest" is older than the recreated "a". Even so, it must leave the address 20 to "a", the former owner.
+	cluster.applyAndExpect("d=23 new=24 newer=22 newest=21 a=20")
+	// The recreated "c" cannot get its former address 22, which is in use.
+	cluster.applyAndExpect("d=23 newer=22 c=20")
 }
 
+// Merge twice as many records as a history may hold (maxFreed). The newest records, which have the highest Serial, must be kept.
 func TestTheHistoryIsBounded(t *testing.T) {
 	var records History
 	for i := range uint32(2 * maxFreed) {

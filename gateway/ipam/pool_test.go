@@ -23,9 +23,10 @@ func TestParseRangeAndPoolSize(t *testing.T) {
 		"192.0.2.1-2001:db8::1": "mixes",
 		"192.0.2.1-9":           "is not a range",
 		"":                      "is not a range",
-		"0.0.0.0/0":             "cannot share",
-		"127.0.0.0/24":          "cannot share",
-		"::ffff:192.0.2.1":      "cannot share",
+		// These ranges have addresses that edge hosts cannot share as VIPs.
+		"0.0.0.0/0":        "cannot share",
+		"127.0.0.0/24":     "cannot share",
+		"::ffff:192.0.2.1": "cannot share",
 	} {
 		r, err := ParseRange(text)
 		pool := Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
@@ -39,7 +40,7 @@ func TestParseRangeAndPoolSize(t *testing.T) {
 		if err != nil || pool.Size() > 1000 {
 			continue
 		}
-		// Iterating from an arbitrary offset must wrap around and yield the whole pool.
+		// For small pools, also check the iterator. From an arbitrary offset, here 77, it must wrap around and yield the whole pool.
 		all := slices.Collect(pool.addresses(snapshot.FamilyOf(r.First), 77))
 		yielded := uint64(len(all))
 		outsidePool := slices.DeleteFunc(all, pool.Contains)

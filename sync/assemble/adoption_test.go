@@ -20,28 +20,28 @@ import (
 	"headgate/sync/assemble/routing"
 )
 
-// The tests name an object as "Kind.group namespace/name". The first two constants are prefixes of such names.
+// middleware and securityPolicy are the first part of an object's name, which has the form "Kind.group namespace/name".
 const (
 	middleware            = "Middleware.traefik.io "
 	securityPolicy        = "SecurityPolicy.gateway.envoyproxy.io "
 	middlewaresAnnotation = "traefik.ingress.kubernetes.io/router.middlewares"
-	officeOnly            = "ipAllowList: {sourceRange: [10.0.0.0/8]}"
+	officeOnly            = "ipAllowList: {sourceRange: [10.0.0.0/8]}" // the spec of a Middleware that restricts access
 	toWeb                 = "backendRefs: [{name: web, port: 80}]"
 )
 
 // adoptionFixture is a fake cluster during a migration, in which headgate serves ("adopts") the objects of another controller.
 // That controller has the Gateways shop/public and shop/private, and headgate adopts only shop/public.
 //
-// headgate cannot enforce foreign access control, such as a Traefik Middleware, so it rejects requests to the protected routes: they
-// are "closed". An entry under "policies" in the configuration opens them by replacing the foreign object with an EdgePolicy. The
-// entry has a fingerprint of the foreign access rules, so the routes close again when those rules change.
+// headgate cannot enforce foreign access control, such as a Traefik Middleware, so it closes the protected routes. To open them, the
+// administrator adds an entry under "policies" in headgate.yaml, which replaces the foreign object with an EdgePolicy. The entry has a
+// fingerprint of the foreign access rules, so the routes close again when those rules change.
 //
 // The embedded World holds the objects. Spec creates or replaces an object from the lines of its spec, and Apply from its whole YAML.
 // Put(name, nil) deletes an object. Build computes the routes. The class "us" is headgate's, and "them" is the other controller's.
 type adoptionFixture struct {
 	*composetest.World
 	t *testing.T
-	// extraConfig are further lines of the configuration.
+	// extraConfig holds further lines of headgate.yaml.
 	extraConfig string
 }
 
@@ -76,7 +76,7 @@ func (a *adoptionFixture) restartWithPolicies(policies ...string) {
 		a.t.Fatal(err)
 	}
 	a.Options = routing.BuildOptions(c)
-	a.Build()
+	a.Build() // Restart saves the state of a Builder, which exists only after a build.
 	a.Restart()
 }
 
@@ -86,11 +86,13 @@ func (a *adoptionFixture) replacementEntry(fields, object string) string {
 	return fmt.Sprintf("{%s replaces: [{object: %s, fingerprint: %s}]}", fields, object, foreign.NewObjects(a.Snapshot).Fingerprint(object))
 }
 
+// applyIngress creates or replaces an Ingress for the host <name>.test, which sends all requests to the Service web.
 func (a *adoptionFixture) applyIngress(name, annotations string) {
 	a.Apply("Ingress shop/"+name, fmt.Sprintf("{metadata: {annotations: {%s}}, spec: {ingressClassName: us, rules: [{host: %s.test, http: "+
 		"{paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}", annotations, name))
 }
 
+// applyRoute creates or replaces an HTTPRoute for the host <name>.test, on the listener "web" of the Gateway shop/public.
 func (a *adoptionFixture) applyRoute(name string, rules ...string) {
 	a.Spec("HTTPRoute shop/"+name, "parentRefs: [{name: public, sectionName: web}]", "hostnames: ["+name+".test]",
 		"rules: ["+strings.Join(rules, ", ")+"]")
@@ -136,6 +138,7 @@ func (a *adoptionFixture) suggestedFix(pattern string) string {
 	return ""
 }
 
+// suggestedEntryPattern finds the entry for "policies" that the problem of a closed route suggests.
 const suggestedEntryPattern = `add (\{use: .*\}) to policies`
 
 // TestReplacedMiddlewareLifecycle replaces a Middleware with a policy. Then the Middleware changes, becomes unreadable and is uninstalled.
@@ -180,8 +183,9 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a.expectRoutes(open...)
 }
 
-// The chain shop/all contains shop/zip, the chain edge/inner, and shop/missing, which does not exist yet. The inner chain contains edge/vpn
-// and refers back to shop/all. Changing the access rules anywhere in the chains must close the route.
+// A chain is a Middleware that includes other Middlewares. The chain shop/all contains shop/zip, the chain edge/inner, and shop/missing,
+// which does not exist yet. The inner chain contains edge/vpn, and refers back to shop/all. Changing the access rules anywhere in the
+// chains must close the route.
 func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"shop/all", "chain: {middlewares: [{name: zip}, {name: inner, namespace: edge}, {name: missing}]}")
@@ -196,6 +200,7 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 
 	a.Spec(middleware+"shop/zip", "compress: {minResponseBodyBytes: 100}") // compression is not access control
 	a.expectRoutes(open)
+	// Add a password to each of two Middlewares, and then restore its earlier spec.
 	for name, before := range map[string]string{"shop/zip": "compress: {}", "edge/vpn": officeOnly} {
 		a.Spec(middleware+name, "basicAuth: {secret: users}")
 		a.expectRoutes("web/=closed")
@@ -204,7 +209,8 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a.Spec(middleware+"shop/missing", officeOnly)
 	a.expectRoutes("web/=closed")
 
-	for _, name := range []string{"shop/missing", "edge/vpn", "shop/zip", "shop/all", "edge/inner"} { // Traefik is uninstalled
+	// Traefik is uninstalled, and its Middlewares disappear one by one. The route must be open after each deletion.
+	for _, name := range []string{"shop/missing", "edge/vpn", "shop/zip", "shop/all", "edge/inner"} {
 		a.Put(middleware+name, nil)
 		a.expectRoutes(open)
 	}
@@ -229,13 +235,15 @@ func TestEveryNameInAnAnnotationNeedsAnEntry(t *testing.T) {
 	a.restartWithPolicies(entries...)
 	a.expectRoutes("web/=office+second")
 
-	a.Spec(middleware+"shop-a/vpn", officeOnly) // Traefik calls both shop/a-vpn and shop-a/vpn "shop-a-vpn"
+	// Traefik calls both shop/a-vpn and shop-a/vpn "shop-a-vpn". If both exist, the name is ambiguous, and the route must close.
+	a.Spec(middleware+"shop-a/vpn", officeOnly)
 	a.expectRoutes("web/=closed")
 	a.Put(middleware+"shop-a/vpn", nil)
 	a.Spec(middleware+"shop/zip", officeOnly) // zip now restricts access, but its entry names no policy
 	a.expectRoutes("web/=closed")
 }
 
+// A SecurityPolicy of Envoy Gateway selects its routes itself. An entry that replaces it must list these routes as its own targets.
 func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	a := newAdoptionFixture(t)
 	applySecurityPolicy := func(targetRefs, extraField string) {
@@ -249,7 +257,8 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "SecurityPolicy/shop/login"))
 	a.expectRoutes("web/admin=closed", "web/=", "other/=")
 
-	// The suggested entry targets the rule "admin". A target that is added later is closed, while a change of CORS is harmless.
+	// The suggested entry targets the rule "admin". Then the SecurityPolicy gets a second target, which the entry lacks, so that route closes.
+	// The change of the CORS settings is harmless.
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	applySecurityPolicy(admin+", {kind: HTTPRoute, name: other}", "cors: {maxAge: 1h}")
 	a.expectRoutes("web/admin=office", "web/=", "other/=closed")
@@ -270,7 +279,7 @@ func TestChangingAReplacedAnnotationClosesTheRoute(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.applyIngress("web", "haproxy.org/allow-list: 10.0.0.0/8")
 	a.restartWithPolicies()
-	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
+	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern)) // The build without entries, above, provides the suggestion.
 	a.expectRoutes("web/=office")
 	a.applyIngress("web", "haproxy.org/allow-list: 10.1.0.0/16")
 	a.expectRoutes("web/=closed")

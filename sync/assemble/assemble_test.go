@@ -23,10 +23,6 @@ import (
 	"headgate/sync/nginx/defaultcert"
 )
 
-// The package under test turns the daemon's configuration into the inputs of other packages. For example, PathsOf returns the paths of
-// the daemon's files, and BuildOptions returns the options for building the routing model. Layout returns the host-specific values of
-// nginx.conf. Its Machine argument describes the host's nginx installation.
-
 // newTestConfig returns the default configuration with temporary folders. A Managed proxy is an nginx that the daemon starts itself,
 // whereas an External proxy is started by systemd.
 func newTestConfig(t *testing.T) config.Config {
@@ -53,7 +49,7 @@ func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 	}
 	c.Proxy.Mode = config.External
 	if got := PathsOf(c).ErrorLog; got != "stderr" {
-		t.Errorf("error log of an external proxy: %s", got)
+		t.Errorf("the error log of an external proxy is %s, want stderr", got)
 	}
 }
 
@@ -61,6 +57,7 @@ func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 func TestDefaultsRender(t *testing.T) {
 	c := newTestConfig(t)
 	m := &model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}
+	// Layout returns the host-specific values of nginx.conf. Machine describes the host's nginx installation.
 	layout := Layout(c, PathsOf(c), Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Worker: Account{User: "www-data", Group: "www-data"},
 		Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"},
@@ -92,6 +89,7 @@ func TestTheLongestRuntimeDirRenders(t *testing.T) {
 	}
 }
 
+// TestBuildOptions checks that keys of headgate.yaml reach the options for building the routing model.
 func TestBuildOptions(t *testing.T) {
 	c := newTestConfig(t)
 	c.TakeOverIngressNginx = true
@@ -100,7 +98,7 @@ func TestBuildOptions(t *testing.T) {
 	c.Upstreams.AllowLoopback = true
 	c.MaxBodySize = 8 * config.MiB
 	options := routing.BuildOptions(c)
-	source := options.Sources[0].(ingress.Source)
+	source := options.Sources[0].(ingress.Source) // the translator for Ingresses
 	if !source.TakeOver || !source.WatchWithoutClass || source.SSLRedirect {
 		t.Errorf("source %+v, want TakeOver and WatchWithoutClass, but no SSLRedirect", source)
 	}
@@ -123,11 +121,11 @@ func TestBuildOptions(t *testing.T) {
 func TestSecrets(t *testing.T) {
 	c := newTestConfig(t)
 	if got := Secrets(c); got != nil {
-		t.Errorf("without a default certificate: %v", got)
+		t.Errorf("without a default certificate, got %v, want no Secrets", got)
 	}
 	c.DefaultCertificate = "edge/tls"
 	if got := Secrets(c); !slices.Equal(got, []snapshot.Key{{Namespace: "edge", Name: "tls"}}) {
-		t.Errorf("secrets %v", got)
+		t.Errorf("got %v, want the Secret of the default certificate", got)
 	}
 }
 
@@ -264,22 +262,23 @@ func TestOwnAddresses(t *testing.T) {
 	}
 }
 
-// TestOpenFiles checks the value of nginx's worker_rlimit_nofile. A worker needs two file descriptors per connection (client and
-// upstream), plus spareFiles. For an external proxy the value is 0, because the systemd unit sets the limit.
+// TestOpenFiles checks the value of nginx's worker_rlimit_nofile. A worker needs two file descriptors per connection (client and upstream),
+// plus spareFiles. The value may be lower, because it is capped at the test's own hard limit. For an external proxy the value is 0, because
+// the systemd unit sets the limit.
 func TestOpenFiles(t *testing.T) {
 	c := newTestConfig(t)
 	if n := OpenFilesLimit(c); n <= 0 || n > 2*c.Proxy.WorkerConnections+spareFiles {
-		t.Errorf("limit %d", n)
+		t.Errorf("the limit is %d, want a positive value no higher than a worker needs", n)
 	}
 	c.Proxy.Mode = config.External
 	if n := OpenFilesLimit(c); n != 0 {
-		t.Errorf("limit of an external proxy %d", n)
+		t.Errorf("the limit of an external proxy is %d, want 0", n)
 	}
 }
 
-// TestUpstreamDefaults checks that the default retry budget, ejection and retry conditions become zero values in the model, and that
-// other configured values are passed on. Ejection takes a failing endpoint out of load balancing for a while. The retry conditions are
-// part of a profile, which holds the settings that must be written into nginx.conf.
+// TestUpstreamDefaults checks how the section "upstreams" of headgate.yaml reaches the build options. With their default values, the retry
+// budget, ejection and the retry conditions must become zero values. Other values must be passed on. Ejection takes a failing endpoint out
+// of load balancing for a while.
 func TestUpstreamDefaults(t *testing.T) {
 	c := newTestConfig(t)
 	wantDefaults := compose.Defaults{
@@ -289,6 +288,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	if diff := cmp.Diff(wantDefaults, routing.BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("default configuration (-want +got):\n%s", diff)
 	}
+	// The retry conditions are part of the default profile, because they must be written into nginx.conf.
 	if p := routing.BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{}) {
 		t.Errorf("default profile %+v", p)
 	}
@@ -304,7 +304,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{
 		Algorithm: model.PowerOfTwo, ServiceUpstream: true, RetryBudget: model.RetryBudget{Percent: 5},
-		Ejection: model.Ejection{Failures: 9, Base: time.Second, Max: 5 * time.Minute},
+		Ejection: model.Ejection{Failures: 9, Base: time.Second, Max: 5 * time.Minute}, // Max keeps its default
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: annotations.UnlimitedTries, Total: 4 * time.Second},
 	}

@@ -25,8 +25,9 @@ func makeTestPaths(t *testing.T) Paths {
 	return p
 }
 
-// TestPlaceBodies checks that files written to nginx's temporary folders (p.Temp, in memory) end up in p.Bodies (on disk).
-// This must also work if an earlier nginx has already created one of the folders.
+// TestPlaceBodies checks where nginx stores large request bodies. nginx writes them to folders in p.Temp, which is in memory. PlaceBodies
+// replaces these folders with symlinks, so that the files end up in p.Bodies, on disk. That must also work if an earlier nginx has already
+// created one of the folders.
 func TestPlaceBodies(t *testing.T) {
 	p := makeTestPaths(t)
 	if err := os.Mkdir(filepath.Join(p.Temp, "client_body"), 0o700); err != nil {
@@ -55,6 +56,7 @@ func TestPlaceBodiesWithoutAccess(t *testing.T) {
 	if err := os.Chmod(parentOfStateDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+	// The workers' account is another user, who cannot pass through that folder.
 	err := PlaceBodies(p, Account{User: "stranger", UID: 4711, GID: os.Getegid()})
 	if os.Geteuid() == 0 && !errors.Is(err, ErrBodiesInMemory) {
 		t.Errorf("got %v, want an error that the bodies stay in memory", err)
@@ -71,6 +73,7 @@ func TestPlaceCache(t *testing.T) {
 		p, cacheFolder := makeTestPaths(t), nginxconf.CacheFolders()[0]
 		err := os.Mkdir(filepath.Join(p.Temp, cacheFolder), 0o700)
 		if bodiesAreOnDisk {
+			// Simulate an earlier release, which has linked only the folders for bodies.
 			err = errors.Join(err, linkFoldersToDisk(p, Account{}, nginxconf.TempFolders()))
 		}
 		if err := errors.Join(err, PlaceCache(p)); err != nil {

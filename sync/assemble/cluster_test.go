@@ -34,9 +34,9 @@ func TestClusterHealth(t *testing.T) {
 	}
 }
 
-// TestOnlyTheConnectionInUseSetsTheGrade covers a host whose kubeconfig was replaced. The host reads the cluster with the previous
-// kubeconfig until the new one works, which can take many seconds in a large cluster. Its health grade must stay Current meanwhile,
-// because a worse grade would move its virtual IP addresses to another host. The grade is Stale only if the connection in use fails.
+// TestOnlyTheConnectionInUseSetsTheGrade covers a host whose kubeconfig was replaced, here by a damaged one. The host reads the cluster
+// with the previous kubeconfig until the new one works, which can take many seconds in a large cluster. Its health grade must stay Current
+// meanwhile, because a worse grade would move its VIPs to another host. The grade is Stale only if the connection in use fails.
 func TestOnlyTheConnectionInUseSetsTheGrade(t *testing.T) {
 	const damaged = "the kubeconfig is not YAML"
 	for name, c := range map[string]struct {

@@ -24,8 +24,8 @@ func TestShareErrorQueue(t *testing.T) {
 	}
 }
 
-// TestShareErrorQueueDoesNotFollowSymlinks puts a symlink in place of the file, as nginx's workers could because they own the folder.
-// Root must not change the owner or the mode of the link's target.
+// TestShareErrorQueueDoesNotFollowSymlinks puts a symlink in place of the file. nginx's workers could do that, because they own the folder.
+// Even when it runs as root, ShareErrorQueue must not change the owner or the mode of the link's target.
 func TestShareErrorQueueDoesNotFollowSymlinks(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner of a file")

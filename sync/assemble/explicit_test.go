@@ -21,13 +21,14 @@ import (
 //   - MustBuffer: a request body that does not fit on the disk is rejected instead of streamed.
 func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	type flags struct{ fixedTimeout, mustBuffer bool }
+	// The table maps a line of headgate.yaml to the expected flags of each host.
 	for settings, want := range map[string]map[model.HostName]flags{
 		"":                              {"route.test": {}, "ingress.test": {}},
 		"upstreams: {readTimeout: 60s}": {"route.test": {fixedTimeout: true}, "ingress.test": {}},
 
 		"ingressDefaults: {proxyRequestBuffering: true}": {"route.test": {}, "ingress.test": {mustBuffer: true}, "streamed.test": {}},
 	} {
-		fixture := newAdoptionFixture(t)
+		fixture := newAdoptionFixture(t) // a fake cluster, together with a headgate.yaml
 		// Each object serves the hostname "<name>.test".
 		fixture.applyRoute("route", "{"+toWeb+"}") // an HTTPRoute with one rule, for the Service web
 		fixture.applyIngress("ingress", "")
@@ -48,9 +49,8 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	}
 }
 
-// TestReloadNoticesExplicitDefaultRetries checks that adding or removing the retry conditions changes nginx.conf, even if they are set
-// to their default value, "error timeout". The reason is that Gateway API routes are retried after a timeout only if the key is set.
-// a.Reloaded(b) is the configuration of a daemon that has started with a and then reloaded b.
+// TestReloadNoticesExplicitDefaultRetries checks that adding or removing the key for the retry conditions changes nginx.conf, even if the
+// key has its default value, "error timeout". The key matters because Gateway API routes are retried after a timeout only if it is set.
 func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	load := func(overrides ...config.Override) config.Config {
 		c, err := config.Load(os.DevNull, overrides, config.SourceOptional)
@@ -66,6 +66,7 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// This flag tells the Lua code to follow the configured retry conditions.
 		return bytes.Contains(rendered.Text, []byte("custom_retries = true"))
 	}
 	unset := load()
@@ -73,6 +74,7 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	if changed := unset.Changes(explicit); len(changed) != 1 || changed[0].Name != config.NextUpstreamKey {
 		t.Errorf("a reload must report only the retry conditions as changed, got %v", changed)
 	}
+	// a.Reloaded(b) is the configuration of a daemon that has started with a, and has then reloaded b.
 	if !retriesAfterTimeout(unset.Reloaded(explicit)) {
 		t.Error("adding the key has no effect")
 	}

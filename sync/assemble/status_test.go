@@ -22,11 +22,11 @@ import (
 	"headgate/sync/source/lastgood"
 )
 
-// TestStatus checks that the reports of the daemon's components end up in the right fields of the status. Loop is the report of the
-// reconcile loop, which builds the routing model and pushes it to nginx. Most values, such as "g" or 42, are arbitrary placeholders.
+// TestStatus checks that the reports of the daemon's components end up in the right fields of the status. Most values, such as "g" or 42,
+// are arbitrary placeholders.
 func TestStatus(t *testing.T) {
 	now := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
-	base := BaseStatus("v1", 42, now)
+	base := BaseStatus("v1", 42, now) // the version, the PID and the start time
 	base.Proxy.Mode = "managed"
 	base.Source = admin.Source{Kind: "manifests", Detail: "/m", Healthy: true}
 	base.Certificates = []admin.Certificate{{ID: "default", NotAfter: now}}
@@ -35,6 +35,7 @@ func TestStatus(t *testing.T) {
 		Field:  "spec", Reason: problem.HostConflict, Message: "m", Warning: true,
 	}
 	got := Status(base, Reports{
+		// Loop is the report of the reconcile loop, which builds the routing model and pushes it to nginx.
 		Loop: reconcile.Status{
 			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), OtherDaemon: "r",
 			TooLarge: []string{"host/x"},
@@ -81,7 +82,7 @@ func TestStatus(t *testing.T) {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 	if len(base.Certificates) != 1 {
-		t.Error("the base was changed")
+		t.Error("Status has changed the certificate list of its argument")
 	}
 }
 
@@ -110,6 +111,7 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 func TestWorkersWithoutAMasterDegradeTheStatus(t *testing.T) {
 	serving := reconcile.Status{Synced: true, Ready: true, Proxy: luapush.State{Boot: "b", MasterPID: 9}}
 	failedRestart := nginxproc.Condition{Err: errors.New("no space left on device")}
+	// The table maps the expected end of the message to the reports. In the second case, starting a new master has failed.
 	for cause, reports := range map[string]Reports{
 		"headgate is starting a new one": {Loop: serving, MasterEnded: true},
 		"no space left on device":        {Loop: serving, MasterEnded: true, Process: failedRestart},
@@ -123,6 +125,7 @@ func TestWorkersWithoutAMasterDegradeTheStatus(t *testing.T) {
 
 func TestStatusOfADeadProxy(t *testing.T) {
 	got := Status(admin.Status{}, Reports{
+		// Proxy is the last state that the proxy has reported, before it became unreachable.
 		Loop:    reconcile.Status{ProxyErr: luapush.ErrUnreachable, Proxy: luapush.State{Boot: "b", MasterPID: 9}},
 		Process: nginxproc.Condition{Err: errors.New("port 80 is taken")},
 	})

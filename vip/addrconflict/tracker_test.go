@@ -10,8 +10,9 @@ import (
 	"headgate/vip/addrconflict"
 )
 
-// In these tests, RecordForeignSender(ip, mac) simulates an ARP or NDP packet in which the machine with that MAC address says that it
-// has the IP.
+// In these tests, RecordForeignSender(ip, mac) simulates a claim: an ARP or NDP packet in which the machine with that MAC address says that
+// it has the IP. A claim for a watched IP is a conflict.
+
 var (
 	ipv4 = netip.MustParseAddr("192.0.2.1")
 	ipv6 = netip.MustParseAddr("2001:db8::2")
@@ -65,6 +66,7 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()
 		defer tracker.Close()
+		// This claim is ignored, because nothing is watched yet.
 		tracker.RecordForeignSender(ipv4, macA)
 		tracker.Watch([]netip.Addr{netip.AddrFrom16(ipv4.As16()), ipv6}) // an IPv4-mapped address counts as IPv4
 		if tracker.IsWatched(netip.MustParseAddr("192.0.2.9")) || !tracker.IsWatched(ipv4) {
@@ -83,8 +85,8 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	})
 }
 
-// SubscribeToReplies returns a channel for the MAC address of the next machine that claims an IP. While a probe runs, the IP counts as
-// watched, but claims for it are not reported as conflicts.
+// A probe asks whether another machine has an IP. It calls SubscribeToReplies, which returns a channel for the MAC address of the next
+// machine that claims the IP. While a probe runs, the IP counts as watched, but claims for it are not reported as conflicts.
 func TestProbeGetsTheFirstResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()

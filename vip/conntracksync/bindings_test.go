@@ -13,8 +13,8 @@ import (
 // It sends the binding only after the client has extended it.
 func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	now := time.Now()
-	copier := new(Replicator)
-	copier.IsSpread = func(netip.Addr) bool { return true }
+	replicator := new(Replicator)
+	replicator.IsSpread = func(netip.Addr) bool { return true }
 	const tcp = 6
 	// A binding covers all ports of its client, so the client's port is 0.
 	binding := conntrack.Flow{
@@ -25,10 +25,10 @@ func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	// records to send, and its new state.
 	inKernel := []conntrack.Flow{binding}
 	received := map[conntrack.Key]netip.AddrPort{binding.Key: binding.Backend}
-	echo, state := copier.changedBindings(inKernel, received, nil, now)
-	later, state := copier.changedBindings(inKernel, nil, state, now.Add(time.Second))
+	echo, state := replicator.changedBindings(inKernel, received, nil, now)
+	later, state := replicator.changedBindings(inKernel, nil, state, now.Add(time.Second))
 	// Two minutes later the binding still has its full timeout, so the client must have used it again.
-	prolonged, _ := copier.changedBindings(inKernel, nil, state, now.Add(2*time.Minute))
+	prolonged, _ := replicator.changedBindings(inKernel, nil, state, now.Add(2*time.Minute))
 	if len(echo) > 0 || len(later) > 0 {
 		t.Errorf("sent %d bytes at once and %d a second later, want no echo of the received binding", len(echo), len(later))
 	}

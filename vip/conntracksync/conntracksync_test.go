@@ -40,8 +40,8 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 	}{
 		{"a", "a", nil},
 		{"ab", "ba", nil},
-		{"ba", "a", errKeyMismatch},
-		{"a", "ba", errKeyMismatch},
+		{"ba", "a", errKeyMismatch}, // The server does not know the client's key b.
+		{"a", "ba", errKeyMismatch}, // The client does not know the server's key b.
 	} {
 		client := configWithKeys(c.clientKeys)
 		dialed := make(chan error, 1)
@@ -66,15 +66,17 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 	}
 }
 
-// fixedOwner reports the host named "owner" as the owner of every address.
+// fixedOwner reports the host named "owner" as the owner of every address. The embedded interface is nil, because the test needs no other
+// method.
 type fixedOwner struct{ Edge }
 
 func (fixedOwner) Owner(netip.Addr) (host string, forwardedByThisHost bool) { return "owner", false }
 
-// Gateway hosts copy their conntrack entries (flows) to each other, so that connections survive a failover. A receiver writes the
-// records of one sending host into this host's kernel.
+// Edge hosts copy their conntrack entries (flows) to each other, so that connections survive a failover. A receiver writes the records of
+// one sending host into this host's kernel.
 //
-// Two hosts send conntrack records for one service address. Both may add flows, but only the address's owner may replace or delete them.
+// In this test, two hosts send records for one service address. Both may add flows, but only the address's owner may replace or delete
+// them.
 func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	netns.Require(t)
 	var table *conntrack.Table
@@ -87,13 +89,15 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	c := New(Config{Edge: fixedOwner{}})
-	owner := &receiver{Replicator: c, host: "owner", table: table}
-	other := &receiver{Replicator: c, host: "other", table: table}
+	replicator := New(Config{Edge: fixedOwner{}})
+	owner := &receiver{Replicator: replicator, host: "owner", table: table}
+	other := &receiver{Replicator: replicator, host: "other", table: table}
 	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
-	// Each step sends one record for each letter in ops: P puts the flow, D deletes it, C begins a snapshot, E ends it, and ? is unknown.
+	// Each step sends one record for each letter in ops. P puts the flow, and D deletes it. C begins a snapshot of all flows, and E ends it.
+	// "?" is an unknown operation, which must be ignored.
+	//
 	// A flow is written as two digits, so 15 means client 192.0.2.1 and backend 192.0.2.5. want lists the flows in the kernel afterwards.
 	for i, step := range []struct {
 		from *receiver
@@ -123,6 +127,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 			}
 		}
 		var got []byte
+		// conntrack.Mark selects the flows of the services that headgate forwards.
 		err := table.List(conntrack.Mark, func(f conntrack.Flow) {
 			client := f.Client.Addr().As4()[3]
 			backend := f.Backend.Addr().As4()[3]

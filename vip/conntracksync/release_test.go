@@ -31,6 +31,7 @@ var (
 // During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
 func TestRecordsAreCompatibleWithRelease04(t *testing.T) {
 	for label, operation := range sampleOperations {
+		// Messages returns the byte strings that have this label in the file.
 		sample := samples.Messages(t, "testdata/0.4/records.txt", label)[0]
 		if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
 			t.Fatalf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)

@@ -16,25 +16,25 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// sweepLab tests the sender's sweeps, which periodically list the conntrack table and replicate its flows to other hosts. The sender
-// has a real table in its own network namespace. A flow is the conntrack entry of a forwarded connection, and the tests identify it by
-// its client port. sweepLab also fakes Edge, the interface through which the sender learns the virtual IP addresses (VIPs) and their
-// owners. It reports a single VIP.
+// sweepLab is the fixture for the sender's sweeps. A sweep lists the conntrack table, and sends its flows to the other hosts, which keep
+// copies of them. A flow is the conntrack entry of a forwarded connection, and the tests identify it by its client port. The sender has a
+// real table in its own network namespace.
 type sweepLab struct {
 	*testing.T
-	Edge
+	Edge    // the interface through which the sender learns the VIPs and their owners; sweepLab fakes it for a single VIP
 	sender  *sender
 	link    *link             // the connection to the other host; it never runs, so the sent records stay in its queue
 	socket  *nfnetlink.Socket // edits the conntrack table without the sender's knowledge
 	now     time.Time
 	ownsVIP bool
-	yields  int // calls of the table's yield callback; it runs once per 32 entries, and so shows whether the table was read
+	yields  int // how often the table has called its yield callback, which it does once per 32 entries that it reads
 }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
 
 func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.ownsVIP }
 
+// flowFrom returns a flow from the given client port to the test's VIP.
 func flowFrom(port uint16) conntrack.Flow {
 	service := netip.MustParseAddrPort("192.0.2.100:80")
 	return conntrack.Flow{
@@ -59,9 +59,9 @@ func newSweepLab(t *testing.T) *sweepLab {
 		return err
 	}))
 	t.Cleanup(l.socket.Close)
-	c := New(Config{Edge: l})
-	c.links["other"] = l.link
-	l.sender = newSender(c, table, nil) // without conntrack events, the sender finds flows only by sweeping
+	replicator := New(Config{Edge: l})
+	replicator.links["other"] = l.link
+	l.sender = newSender(replicator, table, nil) // without conntrack events, the sender finds flows only by sweeping
 	return l
 }
 
@@ -81,12 +81,12 @@ func (l *sweepLab) clearActiveMarks() {
 		ctaOriginal = 1
 		ctaMark     = 8
 	)
-	// List the original tuple (addresses and ports) of each entry. A "new" message with an existing tuple then updates that entry.
-	// conntrack.Mark is the bit that every forwarded flow has.
+	// List the original tuple (addresses and ports) of each entry.
 	var tuples []nfnetlink.Attributes
 	l.must(l.socket.Do(nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 		tuples = append(tuples, nfnetlink.Nested(ctaOriginal, m.Attributes.At(ctaOriginal)))
 	}))
+	// A "new" message with an existing tuple updates that entry. Leave only conntrack.Mark, the bit that every forwarded flow has.
 	markWithoutActive := nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...)
 	for _, tuple := range tuples {
 		attributes := slices.Concat(tuple, markWithoutActive)
@@ -121,12 +121,14 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l.must(table.Add(flowFrom(3)))
 	l.clearActiveMarks()
 	l.must(errors.Join(table.Delete(flowFrom(2).Key), table.Add(flowFrom(4))))
-	// Flows 1 and 3 are now half closed and no longer listed. Flow 1 was replicated before, so the sweep looks it up and keeps its copy.
+	// Flows 1 and 3 are half closed, so the sweep does not list them. Flow 1 was sent before, so the sweep looks it up and keeps its copy.
+	// Flow 3 was never sent, and goes unnoticed.
 	l.expectSweep(sweepInterval, "D2", "P4")
 	l.expectSweep(sweepInterval)
-	// When the copy of flow 1 is about to expire, it is renewed. A full snapshot also finds flow 3.
+	// When the copy of flow 1 is about to expire, the sweep renews it.
 	l.sender.copyExpiry[flowFrom(1).Key] = l.now // the time at which the other host's copy expires
 	l.expectSweep(sweepInterval, "P1")
+	// A snapshot is a sweep that sends all flows, so it also finds flow 3.
 	l.expectSweep(snapshotInterval, "P1", "P3", "P4")
 }
 

@@ -14,8 +14,8 @@ import (
 func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 	netns.Require(t)
 	const flows = 500
-	homeHost, copier := netns.New(t), New(Config{})
-	// Each of the two receivers has its own handle on the same kernel table.
+	homeHost, replicator := netns.New(t), New(Config{})
+	// The test simulates the two receivers of the reports. Each has its own handle on the home's kernel table.
 	var tables [2]*conntrack.Table
 	for i := range tables {
 		err := homeHost.Do(func() (err error) {
@@ -30,14 +30,14 @@ func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 	}
 	for port := range uint16(flows) {
 		// A "spread" flow is a flow to an address that all hosts serve. opPut creates its entry, and each opFIN reports one FIN.
-		f := flowFrom(20000 + port)
-		if err := copier.applySpreadRecord(tables[0], opPut, f); err != nil {
+		f := flowFrom(20000 + port) // the argument is the client's port
+		if err := replicator.applySpreadRecord(tables[0], opPut, f); err != nil {
 			t.Fatal(err)
 		}
 		var receivers sync.WaitGroup
 		for _, table := range tables {
 			receivers.Go(func() {
-				if err := copier.applySpreadRecord(table, opFIN, f); err != nil {
+				if err := replicator.applySpreadRecord(table, opFIN, f); err != nil {
 					t.Error(err)
 				}
 			})

@@ -15,14 +15,11 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// These tests simulate gateway hosts that serve the port [2001:db8::1]:25 (portKey) through the Kubernetes nodes nodeA and nodeB, which
-// are 2001:db8::50 and ::51. The clock is fake. For a host h:
-//   - h.requested holds the service's DSR settings, h.edit changes the service further, and h.flows is the kernel's flow table.
-//   - h.apply runs a change to these fields, and installs the resulting rules. h.installed returns the state of the fake kernel.
-//   - h.Verdicts returns the DSR status that the host reports for each port.
+// These tests simulate edge hosts that serve the port [2001:db8::1]:25 (portKey) with direct server return (DSR), through the Kubernetes
+// nodes nodeA (2001:db8::50) and nodeB (2001:db8::51). The hosts probe whether DSR works through each node. The clock is fake.
 //
-// A failed probe counts only if a control probe, such as an ordinary connection to a pod, succeeds. A node that has failed is then
-// excluded for a hold time between minHold and maxHold.
+// A failed probe counts only if a control probe, such as an ordinary connection to a pod, succeeds. A node that has failed is then excluded
+// for a hold time between minHold (15 s) and maxHold (10 minutes).
 
 var (
 	lan        = netip.MustParsePrefix("2001:db8::/64")
@@ -32,8 +29,7 @@ var (
 // detectionTime is the time within which the probes must find a fault.
 const detectionTime = 20 * time.Second
 
-// conditions describes the simulated cluster in which gateway hosts probe whether direct server return (DSR) works through each node.
-// With the zero value, everything works.
+// conditions describes the faults of the simulated network. With the zero value, everything works.
 type conditions struct {
 	withoutRules     netip.Addr // a node on which kube-proxy does not serve the address
 	filteredHost     string     // the switch drops this host's packets unless they have its own source address
@@ -42,11 +38,11 @@ type conditions struct {
 	synCookies       bool       // pods use SYN cookies, so a probe cannot confirm that a packet has arrived
 }
 
-// fakeNetwork implements Prober according to its conditions. It recognizes the probing host by the interface, which has the host's name.
+// fakeNetwork responds to probes according to its conditions. It recognizes the probing host by the interface, which has the host's name.
 type fakeNetwork struct {
 	mu sync.Mutex
 	conditions
-	serviceProbes, allProbes int
+	serviceProbes, allProbes int // the numbers of probes to the service's port, and of all probes
 }
 
 func (n *fakeNetwork) set(c conditions) {
@@ -117,8 +113,8 @@ func startPair(t *testing.T) (*fakeNetwork, []*host) {
 	return g.network, hosts
 }
 
-// expectNodes checks that all hosts use exactly the wanted nodes, and report a fault that contains reason ("" for no fault). If no
-// nodes are wanted, the hosts must have fallen back to NAT.
+// expectNodes checks that all hosts use exactly the wanted nodes, and that their verdict for the port has a fault that contains reason (""
+// for no fault). A verdict is the DSR status that a host reports. If no nodes are wanted, the hosts must have fallen back to NAT.
 func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr) {
 	t.Helper()
 	for _, h := range hosts {
@@ -152,17 +148,17 @@ func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 		advanceTime(detectionTime)
 		expectNodes(t, hosts, "the node 2001:db8::50 does not answer edge host a on 2001:db8::1", nodeB)
 		network.set(conditions{})
-		advanceTime(minHold + 2*checkInterval)
+		advanceTime(minHold + 2*checkInterval) // A node is probed once in each checkInterval.
 		expectNodes(t, hosts, "", nodeA, nodeB)
 	})
 }
 
 func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
-	for name, policy := range map[string]bool{"open pods": false, "only the health port answers": true} {
+	for name, hasNetworkPolicy := range map[string]bool{"open pods": false, "only the health port answers": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network, hosts := startPair(t)
-				network.set(conditions{filteredHost: "b", hasNetworkPolicy: policy})
+				network.set(conditions{filteredHost: "b", hasNetworkPolicy: hasNetworkPolicy})
 				advanceTime(detectionTime)
 				const reason = "packets from edge host b reach the node"
 				expectNodes(t, hosts, reason)
@@ -170,7 +166,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 				// The pods move to a node that has not failed yet. Host b, whose packets are filtered, must not use that node even briefly.
 				moved := netip.MustParseAddr("2001:db8::60")
 				for _, h := range hosts {
-					h.apply(func() { h.requested = probedDSR(moved) })
+					h.apply(func() { h.requested = probedDSR(moved) }) // changes the service's DSR settings, and installs the new rules
 				}
 				for range 60 {
 					expectNodes(t, hosts[1:], reason)
@@ -178,7 +174,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 				}
 				expectNodes(t, hosts, reason)
 
-				network.set(conditions{hasNetworkPolicy: policy})
+				network.set(conditions{hasNetworkPolicy: hasNetworkPolicy})
 				advanceTime(minHold + 3*checkInterval)
 				expectNodes(t, hosts, "", moved)
 			})
@@ -212,6 +208,7 @@ func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 		network, hosts := startPair(t)
 		for _, h := range hosts {
 			h.apply(func() {
+				// h.edit changes the service each time before its rules are computed.
 				h.edit = func(s *forward.Service) {
 					addControls(s)
 					s.Restricted = true
@@ -223,7 +220,7 @@ func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 		before, _ := network.counts()
 		advanceTime(time.Minute)
 		if after, _ := network.counts(); after != before {
-			t.Errorf("kube-proxy would drop the %d probes", after-before)
+			t.Errorf("%d probes were sent to the service's port, but kube-proxy would drop them", after-before)
 		}
 		network.set(conditions{filteredHost: "a"})
 		advanceTime(detectionTime)
@@ -242,7 +239,7 @@ func TestProbesAreBounded(t *testing.T) {
 		a := g.start("a", probedDSR(nodes...))
 		const seconds = 150
 		advanceTime(seconds * time.Second)
-		if _, all := g.network.counts(); all > (seconds+2)*checksPerSecond {
+		if _, all := g.network.counts(); all > (seconds+2)*checksPerSecond { // with a margin of two seconds
 			t.Errorf("%d probes in %d s", all, seconds)
 		}
 		expectNodes(t, []*host{a}, "check kube-proxy", nodes[:499]...)
@@ -257,12 +254,12 @@ func TestProbesAreBounded(t *testing.T) {
 }
 
 func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
-	var c check
+	var c check // the recent results of the probes through one node
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	// repeatUntil records the same outcome once a second until the check's state is failing, or not failing. It returns the elapsed time.
-	repeatUntil := func(o outcome, failing bool) time.Duration {
+	// repeatUntil records the same outcome once a second, until c.excluded has the wanted value. It returns the elapsed time.
+	repeatUntil := func(o outcome, wantExcluded bool) time.Duration {
 		began := now
-		for c.excluded != failing {
+		for c.excluded != wantExcluded {
 			now = now.Add(time.Second)
 			c.recordOutcome(o, now)
 		}
@@ -285,12 +282,12 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	}
 	repeatUntil(failed, true)
 	if got := repeatUntil(inconclusive, false); got != maxHold {
-		t.Errorf("without any result, the node returns after %s", got)
+		t.Errorf("with only inconclusive probes, the node returns after %s, want maxHold", got)
 	}
 }
 
-// DSR is turned off while host a has an open connection. Both hosts must report the port as in use until that connection closes, or
-// until maxDrain has passed. A Flow is {hash, node, time until expiry}.
+// DSR is turned off while host a has an open connection. Both hosts must report the port as in use until that connection closes, or until
+// maxDrain (one hour) has passed.
 func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 	for name, closes := range map[string]bool{"the connection closes": true, "the connection never closes": false} {
 		t.Run(name, func(t *testing.T) {
@@ -298,6 +295,7 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 				g := &group{t: t, hosts: map[string]*host{}}
 				a, b := g.start("a", dsrTo(nodeB)), g.start("b", dsrTo(nodeB))
 				advanceTime(3 * time.Second)
+				// a.flows is the kernel's flow table. A Flow has a hash, the node, and the time until it expires.
 				a.apply(func() { a.flows = []Flow{{1, nodeB, 3 * time.Hour}} })
 				for _, h := range []*host{b, a} {
 					h.apply(func() {
@@ -313,6 +311,7 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 				}
 				if closes {
 					a.apply(func() { a.flows = []Flow{{1, nodeB, BriefTimeout}} }) // a closing connection gets this short timeout
+					// The flow table is read once in each scanInterval.
 					advanceTime(2 * scanInterval)
 				} else {
 					advanceTime(maxDrain)

@@ -17,12 +17,12 @@ import (
 )
 
 var (
-	portKey      = forward.Key{Address: netip.MustParseAddrPort("[2001:db8::1]:25"), Transport: model.TCP}
+	portKey      = forward.Key{Address: netip.MustParseAddrPort("[2001:db8::1]:25"), Transport: model.TCP} // the service's only port
 	nodeA, nodeB = netip.MustParseAddr("2001:db8::50"), netip.MustParseAddr("2001:db8::51")
 )
 
-// group simulates gateway hosts that serve one port with direct server return (DSR). It replaces their gossip and their kernels.
-// With DSR, a host sends the client's packets to a Kubernetes node, which responds directly to the client.
+// group simulates edge hosts that serve one port with direct server return (DSR). It replaces their gossip and their kernels. With DSR, a
+// host sends the client's packets to a Kubernetes node, which responds directly to the client.
 type group struct {
 	t             *testing.T
 	mu            sync.Mutex
@@ -31,8 +31,7 @@ type group struct {
 	responseDelay time.Duration // applies to the requests of hosts that are started afterwards
 }
 
-// host is one simulated gateway host with its Manager. Manager.Adapt turns the requested services into the versions to install, and returns
-// their pins. A pin keeps an existing flow on its node.
+// host is one simulated edge host with its Manager.
 type host struct {
 	*Manager
 	mu        sync.Mutex
@@ -46,7 +45,7 @@ type host struct {
 // kernel holds the rules that a host has installed for the port.
 type kernel struct {
 	direct     *forward.Direct
-	pins       *Pins
+	pins       *Pins // A pin keeps an existing flow on its node.
 	masquerade bool
 }
 
@@ -65,6 +64,7 @@ func (h *host) apply(change func()) {
 	if h.edit != nil {
 		h.edit(services[portKey])
 	}
+	// Adapt changes each service in the map into the version to install, and returns the pins of each port.
 	pinsByPort := h.Adapt(services, func(*forward.Service) NetworkAttachment { return h.place })
 	h.kernel.pins = pinsByPort[portKey]
 	h.kernel.masquerade = services[portKey].Masquerade
@@ -72,6 +72,7 @@ func (h *host) apply(change func()) {
 	h.MarkInstalled()
 }
 
+// others returns all hosts but one, by name. With "", it returns all hosts.
 func (g *group) others(except string) map[string]*host {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,15 +81,18 @@ func (g *group) others(except string) map[string]*host {
 	return others
 }
 
+// start adds a host to the group, and runs its Manager. requested is the initial value of host.requested.
 func (g *group) start(name string, requested *forward.Direct) *host {
 	h := &host{requested: requested}
 	delay := g.responseDelay
 	if g.network != nil {
+		// Attach the host to the fake network. The prefix lan and the address ownAddress come from the tests of the probes.
 		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
 		h.edit = addControls // adds the pods that the probes use to the service's backends
 	}
 	h.Manager = New(Config{
 		Host: name, PathProber: g.network,
+		// Members returns the gossip metadata of the other hosts, and Call sends a request to one of them.
 		Members: func() map[string]string {
 			metadata := map[string]string{}
 			for name, other := range g.others(name) {
@@ -126,6 +130,7 @@ func advanceTime(d time.Duration) {
 	synctest.Wait()
 }
 
+// dsrTo returns settings that turn DSR on, with one node.
 func dsrTo(node netip.Addr) *forward.Direct {
 	return &forward.Direct{On: true, Nodes: []forward.Peer{{Address: netip.AddrPortFrom(node, 0), Weight: 1}}}
 }
@@ -135,7 +140,7 @@ func dsrTo(node netip.Addr) *forward.Direct {
 func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flowCount = 5000
-		const highestFlowHash = ClientBit - 1 // higher hashes stand for session affinity entries
+		const highestFlowHash = ClientBit - 1 // A hash with ClientBit set would stand for a session affinity entry instead of a flow.
 		g := &group{t: t, hosts: map[string]*host{}}
 		a, b := g.start("a", dsrTo(nodeA)), g.start("b", dsrTo(nodeB))
 		advanceTime(2 * time.Second)
@@ -146,6 +151,7 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 				a.flows = append(a.flows, Flow{Hash: highestFlowHash - i, Node: nodeA, ExpiresIn: time.Minute})
 			}
 		})
+		// After two minutes, the pins must still exist, although the flows had only one minute left when they were first seen.
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
 			advanceTime(wait)
 			pins := b.installed().pins
@@ -198,8 +204,9 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	})
 }
 
-// DSR stays off while one host does not offer it, for example because it runs an older release. That is reported after a grace period.
-// A port's verdict says whether all hosts are ready for DSR, or else names the obstacle.
+// A host "offers" the ports that it can serve with DSR. DSR stays off while one host does not offer the port, for example because it runs
+// an older release. That is reported only after offerGracePeriod, in the port's verdict. A verdict says whether all hosts are ready for
+// DSR, or else names the obstacle.
 func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}

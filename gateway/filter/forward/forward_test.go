@@ -10,7 +10,8 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for a forward block, which maps request headers to identity claims.
 // For example, `X-User: email` sends the authenticated client's email address to the backend in the header X-User.
 func TestPushedJSON(t *testing.T) {
-	cluster := new(blocktest.World) // an empty fake cluster, which parses the block as part of the EdgePolicy shop/p
+	cluster := new(blocktest.World) // an empty fake cluster
+	// Pushed parses the block as part of the EdgePolicy shop/p, and returns the resulting JSON. Kind is this package's kind of filter.
 	gotJSON := cluster.Pushed(t, Kind(), `{X-User: email, X-Forwarded-Groups: realm_access.roles}`)
 	filtertest.ExpectPushedJSON(t, gotJSON,
 		`{"list":[{"policy":"shop/p","headers":[["X-Forwarded-Groups","realm_access.roles"],["X-User","email"]]}]}`)

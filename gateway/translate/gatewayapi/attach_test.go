@@ -8,12 +8,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check how routes attach to the Gateway a/edge. A scene is an in-memory cluster that starts with a Service "app" (TCP
-// port 80, UDP port 53) in the namespaces a and b. Spec creates or replaces an object from the YAML fields of its spec, and Put with nil
-// deletes it. putGateway writes a/edge with the given listeners. Three YAML fragments are used throughout: toEdge is a parentRef to
+// These tests check how routes attach to the Gateway a/edge, which putGateway writes. They run on a scene, which is a fake cluster with a
+// Service "app" (TCP port 80, UDP port 53) in the namespaces a and b. Three YAML fragments are used throughout: toEdge is a parentRef to
 // a/edge, toApp is a rule that forwards to port 80 of app, and webListener is an HTTP listener named web.
 //
-// expect translates the objects, and compares the result with strings of these forms:
+// s.expect runs a build, and compares the result with strings of these forms:
 //   - "shop = ok, !Accepted:Reason" lists the status of the route shop for each parent. "!" marks a False condition.
 //   - "edge.web = 1 ok" gives the number of attached routes and the status of the listener web.
 //   - "hosts = a.example@web" lists the served host names with their listeners, and "upstreams = a/app/80" the backends in use.
@@ -30,6 +29,8 @@ func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 		`parentRefs: [{name: edge}, {name: edge, port: 81},
 		{name: edge, sectionName: other}, {name: edge, sectionName: tcp}, {name: edge, sectionName: web},
 		{name: edge, kind: Service, group: ""}, {name: foreign}]`)
+	// The listener "other" has no hostname in common with the route, and "tcp" takes no HTTPRoutes. The listener "web" belongs to the
+	// ListenerSet, so a reference to the Gateway does not find it.
 	s.expect("shop = ok, ok, !Accepted:NoMatchingListenerHostname, !Accepted:NotAllowedByListeners, !Accepted:NoMatchingParent",
 		"hosts = a.b.shop.example@wild, a.blog.example@exact", "edge.exact = 1 ok", "team.web = 0 ok")
 	s.Spec("HTTPRoute a/shop", toApp, "parentRefs: [{name: team, kind: ListenerSet}]")
@@ -56,7 +57,8 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 		"banned, operator: DoesNotExist}]}}}}")
 	const rule = "{backendRefs: [{name: app, namespace: a, port: 80}]}"
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
-	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
+	// The listener's selector cannot match yet, because there is no Namespace object with the labels of b.
+	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted")
 	s.Apply("Namespace b", "")
 	// putReferenceGrant takes the grant's name, the kind and namespace of the permitted routes, and the target that they may use.
 	// These three grants have the wrong route kind, the wrong Service name and the wrong namespace.
@@ -67,10 +69,11 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s.putReferenceGrant("a/right", "HTTPRoute", "b", "kind: Service, name: app")
 	s.expect("shop = ok", "upstreams = a/app/80")
 
+	// Make the route invalid. Then revoke its grant, and finally its access to the listener.
 	const broken = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+", "+broken+"]")
 	s.expect("shop = PartiallyInvalid:UnsupportedValue", "upstreams = a/app/80", "edge.web = 1 ok")
-	s.Put("ReferenceGrant a/right", nil)
+	s.Put("ReferenceGrant a/right", nil) // deletes the grant
 	s.expect("upstreams =", "hosts = @web")
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+broken+"]")
 	s.expect("shop = Accepted:FallBack !ResolvedRefs:RefNotPermitted", "edge.web = 1 ok", "upstreams =")
@@ -115,6 +118,8 @@ func TestDefaultGateways(t *testing.T) {
 	s.expect("edge = ok", "willing =", "edge.web = 1 ok")
 }
 
+// The status of a policy lists the Gateways that it affects, as its "ancestors". A Gateway is listed only while one of its routes uses the
+// policy's Service.
 func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -135,7 +140,8 @@ func numbered(n int, format string) string {
 	return strings.Join(items, ", ")
 }
 
-// The limits are 1,024 listener and host name pairs and 16,384 paths per route, and 2,048 ListenerSet listeners per namespace.
+// A route may have at most 1,024 pairs of a listener and a host name, and 16,384 paths. The ListenerSets of one namespace may have at most
+// 2,048 listeners.
 func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets)

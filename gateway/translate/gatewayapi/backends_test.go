@@ -20,16 +20,14 @@ const (
 	bundleCAValidation = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 )
 
-// A scene is a fake cluster. Spec adds an object from YAML fields, putGateway adds the Gateway a/edge, and Build translates
-// everything. The Service a/app has port 80, which is named "tcp". The YAML fragment toEdge attaches a route to that Gateway, and toApp is
-// a rule for the Service app. The Secret a/cert has a certificate and a key, but no ca.crt.
-
-// putTLSPolicy creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
+// putTLSPolicy creates a BackendTLSPolicy for the Service a/app, whose port 80 is named "tcp". section is "" for the whole Service, or
+// selects a port, as in "sectionName: tcp". The receiver, a scene, is the fake cluster of this package's tests.
 func (s scene) putTLSPolicy(name, section, validation string) {
 	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
 }
 
-// putRouteToApp creates the route a/route with one rule that leads to a/app and has the extra fields.
+// putRouteToApp creates the route a/route, and attaches it to the Gateway a/edge (toEdge). The route has one rule, which leads to the
+// Service a/app. fields is YAML for further fields of that rule.
 func (s scene) putRouteToApp(kind, fields string) {
 	s.Spec(kind+" a/route", toEdge, "rules: [{backendRefs: [{name: app, port: 80}], "+fields+"}]")
 }
@@ -38,19 +36,22 @@ func (s scene) putCABundle() {
 	s.Put("ConfigMap a/ca", &snapshot.ConfigMap{Data: map[string]string{"ca.crt": string(wildcardCertificate().Data["tls.crt"])}})
 }
 
-// In expected strings, "policy = edge !Accepted:Invalid" means that the policy's condition Accepted is False with the reason Invalid
-// for the Gateway edge. "upstreams =" means that no backend receives requests.
+// A backend whose policy is invalid must receive no requests.
+//
+// s.expect runs a build, and checks lines of the form "subject = value". For example, "policy = edge !Accepted:Invalid" means that, for the
+// Gateway edge, the policy's condition Accepted is False with the reason Invalid. "upstreams =" means that no backend receives requests.
 func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(webListener)
+	s.putGateway(webListener) // the Gateway a/edge, with an HTTP listener
 	s.putRouteToApp("HTTPRoute", "")
-	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
+	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid" // The cases append a reason to noCA.
 	for _, c := range []struct{ validation, wantConditions string }{
 		{"hostname: app.example", invalid},
 		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
 		{"hostname: app.example, wellKnownCACertificates: example.com/ours", invalid},
 		{systemCAValidation + `, subjectAltNames: [{type: URI, uri: "spiffe://a DNS:b"}]`, invalid},
 		{"hostname: app.example, caCertificateRefs: [{kind: Bundle, name: ca}]", noCA + "InvalidKind"},
+		// The Secret a/cert exists, but has no ca.crt.
 		{"hostname: app.example, caCertificateRefs: [{kind: Secret, name: cert}]", noCA + "InvalidCACertificateRef"},
 		{bundleCAValidation, noCA + "InvalidCACertificateRef"}, // The ConfigMap does not exist yet.
 	} {
@@ -70,23 +71,24 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
 	s.putRouteToApp("HTTPRoute", "")
-	for _, c := range []struct{ name, section, verdict, winner string }{
+	for _, tc := range []struct{ name, section, verdict, winner string }{
 		{"p1", "", "ok", "p1"},
 		{"p2", "", "!Accepted:Conflicted", "p1"},
 		{"p3", "sectionName: typo", "!Accepted:TargetNotFound", "p1"},
 		{"p4", "sectionName: tcp", "ok", "p4"},
 		{"p5", "sectionName: tcp", "!Accepted:Conflicted", "p4"},
 	} {
-		s.putTLSPolicy(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
-		s.expect(c.name+" = edge "+c.verdict, "p1 = edge ok")
+		s.putTLSPolicy(tc.name, tc.section, "wellKnownCACertificates: System, hostname: "+tc.name)
+		s.expect(tc.name+" = edge "+tc.verdict, "p1 = edge ok")
 		// Each policy uses its own name as the hostname. Model.Shared holds the TLS settings in use.
-		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != c.winner {
-			t.Errorf("with %s, %s has not won", c.name, c.winner)
+		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != tc.winner {
+			t.Errorf("with %s, %s has not won", tc.name, tc.winner)
 		}
 	}
 }
 
-// a/app is an ExternalName alias for b/vault. The policy of b/vault applies whenever the name certainly refers to that Service.
+// a/app is an ExternalName alias for b/vault. The policy of b/vault applies whenever the external name certainly refers to that Service. In
+// the test, the policy of b/vault verifies the name vault.example, and the policy of the alias verifies app.example.
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -111,6 +113,7 @@ func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s.putTLSPolicy("alias", "", systemCAValidation)
 	expectName("both Services have a policy", "vault.example")
 
+	// "vault.b" could be the Service, or a public DNS name. It counts as the Service only once DNS has denied that the name exists.
 	pointAliasAt("vault.b")
 	expectName("the name may be a public one", "app.example")
 	s.Snapshot = new(*s.Snapshot) // Snapshots are immutable, so add the result of the DNS lookup to a copy.
@@ -121,6 +124,7 @@ func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s.expect("upstreams =")
 }
 
+// The table maps invalid fields of a rule to the field that the problem must name.
 func TestInvalidSettingsOfRules(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -138,8 +142,8 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 	}
 }
 
-// Timeouts, retries, sessions and backend TLS must not need a new profile, because a profile is an nginx location and causes a reload.
-// The redacted configuration dump must contain neither the client's private key nor the session key.
+// Timeouts, retries, sessions and backend TLS must not need a new profile, because a new profile causes a reload. The redacted
+// configuration dump must contain neither the private key of the Gateway's client certificate nor the key for sessions.
 func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 	for _, c := range []struct{ kind, appProtocol, ruleFields string }{
 		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
@@ -158,12 +162,12 @@ func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 		if !slices.Equal(plain.Profiles, initialProfiles) || !slices.Equal(secured.Profiles, initialProfiles) {
 			t.Errorf("%v needs a new profile", c)
 		}
-		d, tls := deliveryOf(secured, secured.Hosts[0])
+		backendSettings, tls := deliveryOf(secured, secured.Hosts[0])
 		shown := luastate.Redacted(luastate.NewEncoder().Encode(secured))
 		if len(tls.Key) == 0 {
 			t.Errorf("%v: the client's key is missing from the configuration", c)
 		}
-		if bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(d.Session.Key)) {
+		if bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(backendSettings.Session.Key)) {
 			t.Errorf("%v: the dump reveals a key: %s", c, shown)
 		}
 	}
@@ -198,9 +202,11 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	s.putGateway(webListener)
 	s.putRouteToApp("HTTPRoute", "")
 	for _, c := range []struct{ targetField, tls, wantProblemFields, wantUpstreams string }{
+		// The policy has no CA.
 		{"", "hostname: app.example", "spec.tls.caCertRefs", ""},
 		{"", "hostname: app.example, wellKnownCACerts: Ours", "spec.tls.wellKnownCACerts", ""},
 		{"", "hostname: app.example, caCertRefs: [{kind: ConfigMap, name: gone}]", "spec.tls.caCertRefs, spec.tls.caCertRefs[0]", ""},
+		// The policy names a port that does not exist, so the backend is served without the policy.
 		{"sectionName: typo", "hostname: app.example, wellKnownCACerts: System", "spec.targetRef", "a/app/80"},
 		{"namespace: a", "hostname: app.example, wellKnownCACerts: System", "", "a/app/80"},
 	} {
@@ -209,8 +215,8 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	}
 }
 
-// A cross-namespace policy is unsupported. It blocks only the routes and Gateways of its own namespace, until the Service has a policy.
-// In "b/ c/!", the host b is served and the host c returns an error.
+// headgate does not support a policy for a Service in another namespace. Such a policy closes the Service for the routes and Gateways in
+// the policy's namespace, until the Service gets a policy in its own namespace.
 func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
 	s := newScene(t)
@@ -220,10 +226,11 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	s.Spec("HTTPRoute c/guest", toEdge, "hostnames: [c], rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
 	s.putV1alpha2Policy("c/policy", toB)
 	s.expect("policy = edge !Accepted:Invalid", "policy problems = spec.targetRef.namespace")
-	s.expectServed("b/ c/!")
+	s.expectServed("b/ c/!") // The path / of the host b is served. The "!" means that the path / of the host c returns an error.
 	if tls := s.Build().Model.Shared; len(tls) > 0 {
 		t.Errorf("another namespace has chosen the TLS of the Service: %+v", tls)
 	}
+	// Both routes use the Gateway a/edge, so a policy in the namespace a closes both.
 	s.putV1alpha2Policy("a/gateway", toB)
 	s.expectServed("b/! c/!")
 	s.Spec("BackendTLSPolicy b/local", "targetRefs: [{kind: Service, name: app}]", "validation: {"+systemCAValidation+"}")
@@ -231,6 +238,8 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	s.expectServed("b/ c/")
 }
 
+// The route b/own is attached to two Gateways: a/edge serves it as the host a, and c/edge as the host c. A policy in the namespace of one
+// Gateway must close only the host of that Gateway.
 func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
 	const forAll = "{name: web, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}, "
 	for _, namespace := range []string{"a", "c"} {
@@ -241,6 +250,7 @@ func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
 		s.expectServed("a/ c/")
 		s.putV1alpha2Policy(namespace+"/policy",
 			"targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
-		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1)) // only the host of the policy's namespace fails
+		// Expect "a/! c/" for a policy in the namespace a, and "a/ c/!" for one in c.
+		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
 	}
 }

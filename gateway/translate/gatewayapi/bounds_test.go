@@ -7,9 +7,6 @@ import (
 	"testing"
 )
 
-// newScene returns a test cluster with headgate's GatewayClass "us", the Service a/app and the TLS Secret a/cert. s.Spec stores an object
-// with the given fields in its spec, and s.Build translates all objects to the proxy's configuration.
-
 // listOf returns a YAML list with n copies of entry. Each "#" is replaced by the index of the copy, so listOf(2, "g#") is "[g0, g1]".
 func listOf(n int, entry string) string {
 	entries := make([]string, n)
@@ -19,10 +16,10 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// One route attaches to four Gateways, g0 to g3, of which only g2 presents a client certificate to backends.
-// The first two must share the translated route, and only g2 may get the private key.
+// One route attaches to four Gateways, g0 to g3, of which only g2 presents a client certificate to backends. g0 and g1 must share the
+// translated route, and only g2 may get the private key.
 func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
-	s := newScene(t)
+	s := newScene(t) // a fake cluster with headgate's GatewayClass "us", the Service a/app and the TLS Secret a/cert
 	for i, tls := range []string{"", "", "backend: {clientCertificateRef: {name: cert}}", ""} {
 		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us",
 			fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
@@ -70,7 +67,7 @@ func TestHugeRoutesTranslateWithBoundedWork(t *testing.T) {
 		s.Build()
 		runtime.ReadMemStats(&after)
 		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 150 {
-			t.Errorf("the %s took %d MiB", kind, mib)
+			t.Errorf("adding the %s allocated %d MiB, want at most 150", kind, mib)
 		}
 	}
 }

@@ -11,10 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check which certificates a listener serves. A scene is a fake cluster in which the Secrets a/cert and b/cert are valid
-// for *.example, and the Secret "none" does not exist. edgeWithACME adds a Gateway with one HTTPS listener and the annotation that
-// asks for ACME certificates, and putGateway adds one without that annotation. Putting a Secret into the namespace "@acme" simulates that
-// ACME has issued a certificate, and putting nil deletes an object. wildcardCertificate is valid for *.example.
+// These tests check which certificates a listener serves. They run on a scene, which is a fake cluster. In it, the Secrets a/cert and
+// b/cert are valid for *.example, and the Secret "none" does not exist. Certificates that ACME has issued are Secrets in the namespace
+// "@acme".
 
 // certificateValidFor returns a Secret with a certificate for the names that expires d after composetest.Now.
 func certificateValidFor(d time.Duration, names ...string) *snapshot.Secret {
@@ -28,12 +27,11 @@ func stagingCertificate(names ...string) *snapshot.Secret {
 	return secret
 }
 
-// expectCertificates checks the certificates of the first listener. want lists these parts, separated by "; ":
-//   - "closed" if the listener rejects connections;
-//   - each certificate, with the names it is used for, as in "a/cert [*.example]" ("@acme/" marks certificates issued by ACME),
-//     or without names if its use is not limited to some of them;
-//   - "placeholder [names]" for the names that get a fallback certificate while they wait for ACME;
-//   - the reason of each problem.
+// expectCertificates runs a build, and checks the certificates of the first listener. want lists these parts, separated by "; ":
+//   - "closed" if the listener rejects connections.
+//   - Each certificate, as in "a/cert". If the certificate is used only for some names, they follow, as in "a/cert [*.example]".
+//   - "placeholder [names]" for the names that get a fallback certificate while they wait for ACME.
+//   - The reason of each problem.
 func (s scene) expectCertificates(want string) {
 	s.t.Helper()
 	result := s.Build()
@@ -61,9 +59,10 @@ func (s scene) expectCertificates(want string) {
 func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
+	// edgeWithACME writes a Gateway whose annotation asks for ACME certificates. The argument has further fields of its HTTPS listener.
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: none}]}")
 	s.expectCertificates("placeholder [x.example]; CertificateNotIssued")
-	s.Put("Secret @acme/x.example", wildcardCertificate())
+	s.Put("Secret @acme/x.example", wildcardCertificate()) // ACME issues a certificate. This one is valid for *.example.
 	s.expectCertificates("@acme/x.example")
 
 	// A listener without a hostname needs a certificate for each hostname of its routes.
@@ -72,11 +71,12 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s.expectCertificates("@acme/x.example [x.example]; placeholder [y.example]")
 }
 
-// Unlike an HTTPS listener, a TLS listener stays closed while it waits. Without a certificate, it would act as a passthrough listener,
-// and it is not needed for serving ACME challenges.
+// Unlike an HTTPS listener, a TLS listener stays closed while it waits for ACME. Without a certificate, the listener would act as a
+// passthrough listener. ACME challenges do not need it to be open.
 func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
+	// putGateway sets no annotation. The listener gets an ACME certificate because its hostname is in one of the Domains.
 	s.putGateway("{name: tls, port: 443, protocol: TLS, hostname: x.example, tls: {mode: Terminate}}")
 	s.expectCertificates("closed; CertificateNotIssued")
 	s.Put("Secret @acme/x.example", &snapshot.Secret{Type: "kubernetes.io/tls"}) // has no data, so it is unusable
@@ -106,14 +106,14 @@ func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
 	}
 }
 
-// The listener prefers its ACME certificate. It uses its own Secret if that certificate is about to expire or comes from staging.
-// s.ClockOffset moves the test's clock forward.
+// The listener prefers its ACME certificate. It uses its own Secret if the ACME certificate is about to expire or comes from staging.
 func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
 	s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
 	s.expectCertificates("@acme/x.example")
+	// Move the test's clock to the time at which the build wants to be repeated.
 	nextBuild := s.Build().NextCertificateChange
 	s.ClockOffset = nextBuild.Sub(composetest.Now())
 	if s.ClockOffset != 55*time.Minute {
@@ -122,7 +122,7 @@ func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s.expectCertificates("a/cert")
 	s.Put("Secret @acme/x.example", stagingCertificate("x.example"))
 	s.expectCertificates("a/cert")
-	s.Put("Secret a/cert", nil)
+	s.Put("Secret a/cert", nil) // After the Secret is deleted, only the staging certificate is left.
 	s.expectCertificates("@acme/x.example")
 }
 
@@ -136,7 +136,8 @@ func TestAListenerWithSeveralSecretsPrefersTheValidOnes(t *testing.T) {
 	s.expectCertificates("a/cert [*.example]; a/old [other.test]; CertificateExpired")
 }
 
-// The listener's domain is no longer among the configured ACME domains. It keeps its certificate, with a warning.
+// ACME has issued a certificate, but the listener's domain is not among the configured ACME domains. The listener must keep the
+// certificate, with a warning.
 func TestUnlistedDomainKeepsItsCertificateWithAWarning(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
@@ -163,8 +164,8 @@ func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 	}
 }
 
-// The listener references a missing Secret, and no longer has the ACME annotation. It must serve a certificate that ACME has issued
-// earlier, with a warning that it is not renewed, and must not order a new one.
+// The listener references a missing Secret, and its Gateway lacks the ACME annotation. If ACME has issued a certificate earlier, the
+// listener must serve it, with a warning that it is not renewed. The listener must not order a new one.
 func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
 	for hostname, want := range map[string]string{
 		"hostname: x.example, ":   "@acme/x.example; CertificateNotRenewed; InvalidCertificateRef",

@@ -10,24 +10,21 @@ import (
 
 // If a Secret becomes malformed, the listener keeps serving the previous certificate, even across restarts.
 // Deleting the Secret closes the listener and discards that certificate.
-//
-// An expected string is "<gateway>.<listener> = <attached routes> <conditions>", where "!Type:Reason" is a False condition.
-// "ok" means that all conditions are healthy. A scene is a fake cluster, which starts with a valid Secret a/cert. putGateway creates the
-// Gateway a/edge with the given listeners.
 func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	const (
 		malformed = "{type: kubernetes.io/tls, stringData: {tls.crt: garbage}}"
-		serving   = "edge.web = 0 !ResolvedRefs:InvalidCertificateRef"
-		closed    = "edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef"
+		// The expected status of the listener "web" of the Gateway "edge": 0 attached routes, and the False conditions as "!Type:Reason".
+		serving = "edge.web = 0 !ResolvedRefs:InvalidCertificateRef"
+		closed  = "edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef"
 	)
-	s := newScene(t)
+	s := newScene(t) // a fake cluster, which starts with a valid Secret a/cert
 	s.putGateway("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	s.Build()
-	// Restart returns the state that is saved to disk.
+	// Restart simulates a restart of the daemon, and returns the state that is saved on disk.
 	if len(s.Restart().Certificates) > 0 {
 		t.Error("the key of a healthy Secret is stored")
 	}
-	s.expect("edge.web = 0 ok")
+	s.expect("edge.web = 0 ok") // all conditions are healthy
 	s.Apply("Secret a/cert", malformed)
 	for range 3 {
 		s.expect(serving)
@@ -46,6 +43,7 @@ func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 		s.Put("Secret a/"+name, composetest.Certificate(composetest.CertificateSpec{DNSNames: names}))
 	}
 	var listeners []string
+	// addListener adds an HTTPS listener with its own certificate, which has the listener's name and is valid for its host.
 	addListener := func(name string, port int, host string) {
 		putCertificate(name, host)
 		listeners = append(listeners,
@@ -56,6 +54,7 @@ func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 	addListener("bare", 443, "shop.example")
 	addListener("apart", 8443, "a.shop.example")
 	s.putGateway(strings.Join(listeners, ", "))
+	// The ends of two expected statuses, which follow the name of a listener: no attached routes, and the condition with its reason.
 	const hosts, certificates = " = 0 OverlappingTLSConfig:OverlappingHostnames", " = 0 OverlappingTLSConfig:OverlappingCertificates"
 	s.expect("edge.wild"+hosts, "edge.deep"+hosts, "edge.bare = 0 ok", "edge.apart = 0 ok")
 	// The certificate of "bare" gains a name that the wildcard certificate covers too.

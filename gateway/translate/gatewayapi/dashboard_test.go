@@ -10,10 +10,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The host name of headgate's dashboard, edge.example, is reserved. A tenant's TLSRoute must not receive its connections,
-// not even through a wildcard. Each expected entry is a stream's server names, and whether that stream has a backend.
-// A stream is a TLS route as the gateway serves it, so "[edge.example] false" means that connections for that name reach no backend.
+// The host name of headgate's dashboard, edge.example, is reserved. A tenant's TLSRoute must not receive its connections, not even through
+// a wildcard.
 func TestTLSRoutesDoNotGetTheHostOfTheDashboard(t *testing.T) {
+	// The table maps the route's hostnames to the expected streams. A stream is a TLS route as the gateway serves it. Each is written as its
+	// server names and whether it has a backend. So "[edge.example] false" means that connections for that name reach no backend.
 	for hostnames, want := range map[string]string{
 		"edge.example, x.example": "[edge.example] false, [x.example] true",
 		"'*.example'":             "[*.example] true, [edge.example] false",

@@ -14,10 +14,12 @@ import (
 
 const (
 	authFilter  = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
-	extension   = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}"
-	invalidRule = "{matches: [{path: {value: /x}, method: get}]}" // invalid because the method must be in upper case
+	extension   = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}" // a filter that headgate does not know
+	invalidRule = "{matches: [{path: {value: /x}, method: get}]}"              // invalid because the method must be in upper case
 )
 
+// regexRule returns the YAML of a rule that sends the paths that match the pattern to the Service app. The tests' fake proxy rejects every
+// pattern that contains the word "broken".
 func regexRule(pattern string, filters ...string) string {
 	return fmt.Sprintf("{matches: [{path: {type: RegularExpression, value: '%s'}}], filters: [%s], backendRefs: [{name: app, port: 80}]}",
 		pattern, strings.Join(filters, ", "))
@@ -48,12 +50,12 @@ func (s scene) expectServed(want string) {
 	}
 }
 
-// Each case edits a route from before to after. If the edit is invalid, the last valid rules normally stay in service.
-// They must not if that could bypass a new or changed access check (a "guard"). The result must be the same after a restart.
+// Each case edits a route from before to after. If the edit is invalid, the route normally falls back: its last valid rules stay in
+// service. It must not fall back if that could bypass a new or changed access check, which the names of the cases call a guard. The result
+// must be the same after a restart.
 //
 // For example, in "unsupported value" the route falls back, so only the old /a is served. In "new guard", falling back would serve /a
 // without its new authentication. So the new rules apply, and the invalid rule for /x returns an error ("/x!").
-// A scene is a fake cluster with a builder, and s.Spec creates or replaces an object in it.
 func TestWhenARouteFallsBack(t *testing.T) {
 	a, b := regexRule("/a"), regexRule("/b")
 	guarded := regexRule("/a", authFilter)
@@ -64,21 +66,22 @@ func TestWhenARouteFallsBack(t *testing.T) {
 		"incompatible filters": {
 			rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a",
 		},
-		"never valid":                  {rules(a, typo), rules(b, invalidRule), "/b /x!"},
-		"missing Service":              {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
-		"ExtensionRef":                 {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
-		"unknown filter":               {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
-		"same guard":                   {rules(guarded, b), rules(guarded, typo), "/a /b"},
-		"new guard":                    {rules(a), rules(guarded, invalidRule), "/a /x!"},
-		"new guard of backend":         {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
-		"changed guard":                {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
-		"guard on other paths":         {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
-		"open rule removed":            {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
+		"never valid":          {rules(a, typo), rules(b, invalidRule), "/b /x!"},
+		"missing Service":      {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
+		"ExtensionRef":         {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
+		"unknown filter":       {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
+		"same guard":           {rules(guarded, b), rules(guarded, typo), "/a /b"},
+		"new guard":            {rules(a), rules(guarded, invalidRule), "/a /x!"},
+		"new guard of backend": {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
+		"changed guard":        {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
+		"guard on other paths": {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
+		"open rule removed":    {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
+		// The route falls back to its old rules, but on the new hostname "out".
 		"other host":                   {"hostnames: [in], " + rules(a), "hostnames: [out], " + rules(a, typo), "out/a"},
 		"other host, one rule removed": {"hostnames: [in], " + rules(a, b), "hostnames: [out], " + rules(a, invalidRule), "out/a out/x!"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t)
+			s := newScene(t) // a fake cluster
 			s.putGateway(webListener)
 			s.Spec("HTTPRoute a/shop", toEdge, c.before) // toEdge is the parentRef to the Gateway "edge".
 			s.Build()
@@ -93,9 +96,7 @@ func TestWhenARouteFallsBack(t *testing.T) {
 	}
 }
 
-// The fallback appears in the route's status and survives restarts. It ends when the route is deleted, or recreated with another UID.
-// s.expect checks the status. In "shop = Type:Reason", the route's condition is True, and with "!Type" it is False. "edge.web = 1 ok"
-// means that the listener web of the Gateway edge is healthy and has one attached route.
+// The fallback appears in the route's status, and survives restarts. It ends when the route is deleted, or recreated with another UID.
 func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 	const good = "{backendRefs: [{name: app, port: 80}]}"
 	const bad = "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
@@ -103,6 +104,7 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		s := newScene(t)
 		s.putGateway(webListener)
 		edit := func(list ...string) *snapshot.Meta { return s.Spec(kind+" a/shop", toEdge, rules(list...)).Metadata() }
+		// restartAndExpectSaved simulates a restart, and checks how many last valid versions were stored on disk.
 		restartAndExpectSaved := func(want int) {
 			t.Helper()
 			kept := s.Restart()
@@ -116,6 +118,8 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		s.expectServed("/")
 
 		edit(good, bad)
+		// s.expect checks statuses. "shop = Type:Reason" is a True condition of the route, and "!Type:Reason" a False one. "edge.web = 1 ok"
+		// means that the listener web of the Gateway edge is healthy, and has one attached route.
 		s.expect("shop = PartiallyInvalid:UnsupportedValue", "shop problems = spec.rules[1].matches[0]", "edge.web = 1 ok")
 		r := s.Build()
 		served := fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
@@ -130,8 +134,9 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		if !strings.HasSuffix(r.Problems[0].Message, served) {
 			t.Errorf("want a problem that ends with %q, got:\n%s", served, composetest.Problems(r))
 		}
+		// Even if no rule is valid, the route must stay Accepted, because external-dns keeps the DNS records of accepted routes only.
 		edit(bad)
-		s.expect("shop = Accepted:FallBack", "edge.web = 1 ok") // external-dns keeps the records of accepted routes only
+		s.expect("shop = Accepted:FallBack", "edge.web = 1 ok")
 		restartAndExpectSaved(1)
 		s.expect("shop = Accepted:FallBack")
 		s.expectServed("/")
@@ -155,6 +160,7 @@ func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", toEdge, toApp) // one rule for all paths
+	// Use a Builder directly, because s.Build would validate the regex at once.
 	b := compose.New(s.Options)
 	b.Build(s.Snapshot, composetest.Now())
 	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))

@@ -13,6 +13,7 @@ import (
 // the kubectl command that grants access. Otherwise the Secret is simply missing, and the command must not appear.
 func TestForbiddenSecretShowsTheRoleBindingCommand(t *testing.T) {
 	s := newScene(t) // a fake cluster, from which s.Build computes the routes, problems and statuses
+	// The listener of the Gateway a/edge refers to a Secret that is not in the snapshot.
 	s.putGateway("{name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: hidden}]}}")
 	const command = "kubectl -n a create rolebinding blue-secrets --clusterrole=blue-secrets --serviceaccount=edge:blue"
 	for _, forbidden := range [][]string{nil, {"a"}, {"b"}} {
@@ -24,7 +25,7 @@ func TestForbiddenSecretShowsTheRoleBindingCommand(t *testing.T) {
 		wantCommand := s.Snapshot.SecretGrants.Forbids("a")
 		for _, message := range []string{fmt.Sprint(result.Problems), fmt.Sprint(conditions)} {
 			if strings.Contains(message, command) != wantCommand {
-				t.Errorf("with the forbidden namespaces %v: %s", forbidden, message)
+				t.Errorf("forbidden namespaces %v: the command must appear exactly if the namespace a is forbidden, got: %s", forbidden, message)
 			}
 		}
 	}

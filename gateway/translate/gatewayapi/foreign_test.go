@@ -16,19 +16,20 @@ import (
 
 // These tests cover "foreign" access control: policies and annotations for other gateway products, which headgate cannot enforce.
 // The routes that they protect must fail closed, unless the user accepts the risk.
-//
-// A scene is an in-memory cluster. Spec writes an object from the YAML of its spec, Apply writes a whole object, and Put with nil deletes
-// one. Build translates the objects. The YAML fragment toEdge is a parentRef to the Gateway a/edge, and toApp is a rule that forwards
-// to the Service app.
+
 const (
+	// The kinds of two foreign policies. Each ends with a space, so that "namespace/name" can be appended.
 	securityPolicy = "SecurityPolicy.gateway.envoyproxy.io "
 	istioPolicy    = "AuthorizationPolicy.security.istio.io "
-	acceptRisk     = `headgate.io/ignore-foreign-access-control: "true"`
-	kongPlugins    = "konghq.com/plugins: key-auth"
-	toBackend      = "backendRefs: [{name: app, port: 80}]"
+	// acceptRisk is the annotation that makes headgate serve an object in spite of foreign access control.
+	acceptRisk = `headgate.io/ignore-foreign-access-control: "true"`
+	// kongPlugins is an annotation with foreign access control.
+	kongPlugins = "konghq.com/plugins: key-auth"
+	toBackend   = "backendRefs: [{name: app, port: 80}]"
 )
 
-// foreignTestObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind.
+// foreignTestObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind. In the
+// specs, toApp is a rule that forwards to the Service app.
 func foreignTestObjects() [][2]string {
 	const all = "allowedRoutes: {namespaces: {from: All}}"
 	onListener := func(section string) string {
@@ -57,7 +58,8 @@ func foreignTestObjects() [][2]string {
 	}
 }
 
-// putWithMetadata writes one of foreignTestObjects with the given metadata. An empty name writes all of them.
+// putWithMetadata writes one of foreignTestObjects, with the given YAML as its metadata, into the scene. A scene is the fake cluster of
+// this package's tests. An empty name writes all of the objects.
 func (s scene) putWithMetadata(name, metadata string) {
 	for _, o := range foreignTestObjects() {
 		objectName, spec := o[0], o[1]
@@ -101,7 +103,7 @@ func (s scene) expectClosed(want string) *compose.Result {
 		return isForeignError || p.Reason == problem.PolicyNotFound
 	})
 	for _, p := range r.Problems {
-		// A line of headgate status has 400 characters, of which the object and its field take up to 160.
+		// `headgate status` cuts a line at 400 characters. The names of the object and of its field take up to 160 of them.
 		const maxAdviceLength = 400 - 160
 		// The end of the message, from "; so does", names the annotation that accepts the risk. Only that part may be cut off.
 		advice, _, _ := strings.Cut(p.Message, "; so does")
@@ -121,29 +123,32 @@ const (
 	allOfApp  = "extra rpc shop shop/admin tcp tls udp"      // all routes that lead to the Service a/app
 )
 
-// Each case creates a policy, accepts its risk, withdraws that acceptance, and deletes the policy. "us" is headgate's GatewayClass.
+// Each case creates a policy, accepts its risk, withdraws that acceptance, and deletes the policy. wantClosed lists the routes that the
+// policy must close, in the format of closedRoutes. wantWarning is a text that the problems must contain.
 func TestForeignPolicies(t *testing.T) {
+	// The argument name may continue with further fields of the reference, as in "shop, sectionName: admin".
 	targetRef := func(kind, name string) string {
 		return fmt.Sprintf("targetRefs: [{group: %s, kind: %s, name: %s}]", snapshot.GatewayGroup, kind, name)
 	}
 	const jwt = "jwt: {providers: []}, "
-	const shop = "shop shop/admin"
+	const shop = "shop shop/admin" // both paths of the route shop
 	for _, c := range []struct{ policy, spec, wantClosed, wantWarning string }{
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop"), shop, ""},
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, sectionName: admin"), "shop/admin", ""},
 		// a misspelled rule name closes the whole route
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, sectionName: amdin"), shop, ""},
 		{securityPolicy + "a/p", jwt + targetRef("GRPCRoute", "rpc"), "rpc", ""},
-		{securityPolicy + "a/p", jwt + targetRef("GRPCRoute", "shop"), "", ""},
+		{securityPolicy + "a/p", jwt + targetRef("GRPCRoute", "shop"), "", ""}, // shop is an HTTPRoute, so nothing matches
 		{securityPolicy + "a/p", jwt + targetRef("TCPRoute", "tcp"), "tcp", ""},
 		{securityPolicy + "a/p", jwt + targetRef("TLSRoute", "tls"), "tls", ""},
 		{securityPolicy + "a/p", jwt + targetRef("UDPRoute", "udp"), "udp", ""},
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge"), allOfEdge, ""},
-		{securityPolicy + "a/p", jwt + targetRef("GatewayClass", "us"), allOfEdge, ""},
+		{securityPolicy + "a/p", jwt + targetRef("GatewayClass", "us"), allOfEdge, ""}, // "us" is headgate's GatewayClass
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: web"), "blog " + shop, ""},
 		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: gone"), "", "does not exist"},
 		{securityPolicy + "a/p", jwt + targetRef("ListenerSet", "more"), "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetRef: {kind: HTTPRoute, name: shop, namespace: a}", shop, ""},
+		// Only the route shop has a label: team=red.
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchLabels: {team: red}}]", shop, ""},
 		{
 			securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]",
@@ -174,7 +179,7 @@ func TestForeignPolicies(t *testing.T) {
 	} {
 		t.Run(c.policy+" "+c.spec, func(t *testing.T) {
 			s := newScene(t)
-			s.putWithMetadata("", "")
+			s.putWithMetadata("", "") // creates all objects
 			s.putWithMetadata("HTTPRoute a/shop", "labels: {team: red}")
 			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
@@ -186,7 +191,7 @@ func TestForeignPolicies(t *testing.T) {
 			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
 			s.expectClosed(c.wantClosed)
-			s.Put(c.policy, nil)
+			s.Put(c.policy, nil) // deletes the policy
 			s.expectClosed("")
 		})
 	}
@@ -209,7 +214,7 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"TCPRoute a/tcp", kongPlugins, "tcp"},
 		{"ListenerSet a/more", kongPlugins, "extra"},
 		{"Gateway a/edge", nginx + "auth-url: 'http://auth'", allOfEdge},
-		{"Gateway a/edge", "headgate.io/policies: base", allOfEdge},
+		{"Gateway a/edge", "headgate.io/policies: base", allOfEdge}, // The EdgePolicy "base" does not exist either.
 		{"Gateway a/edge", kongPlugins + ", " + acceptRisk, ""},
 		{"Service a/app", kongPlugins, allOfApp},
 		{"Service a/app", kongPlugins + ", " + acceptRisk, ""},
@@ -249,8 +254,8 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 	}
 }
 
-// A route cannot waive its Gateway's access control. The administrator can, with IgnoreForeign,
-// but that does not open a route whose own EdgePolicy is missing.
+// A route cannot waive the foreign access control of its Gateway. The administrator can, with the setting IgnoreForeign. But that setting
+// does not open a route whose own EdgePolicy is missing.
 func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s := newScene(t)
 	s.putWithMetadata("", "")
@@ -271,8 +276,9 @@ func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
-	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	s.Spec("HTTPRoute a/shop", toEdge, toApp) // a valid route from the Gateway a/edge to the Service app
 	s.expectServed("/")
+	// The edit adds Kong's annotation and an invalid second rule.
 	s.Apply("HTTPRoute a/shop", "{metadata: {annotations: {"+kongPlugins+"}}, spec: {"+toEdge+", "+rules("{"+toBackend+"}", invalidRule)+"}}")
 	// Check before and after a restart. servedPaths marks a closed path with "!".
 	for range 2 {
@@ -283,8 +289,8 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	}
 }
 
-// If a manifest has a mistake, its last good version is served. An annotation that only the broken version (the draft) has must still
-// count.
+// If a manifest has a mistake, the last good version of its object is served, and the broken version is attached to it as its Draft.
+// Foreign access control must close the routes even if only the draft has the annotation.
 func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	for name, want := range map[string]string{
 		"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp,

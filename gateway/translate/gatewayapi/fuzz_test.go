@@ -34,7 +34,7 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 		for i := range v.NumField() {
 			corruptFields(rng, v.Field(i))
 		}
-	case corrupt && rng.IntN(3) == 0:
+	case corrupt && rng.IntN(3) == 0: // a third of the corrupted values become zero
 		v.SetZero()
 	case kind == reflect.Pointer:
 		if corrupt {
@@ -66,8 +66,9 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 // Manifest files are not validated against a CRD, so any field can be missing or out of range. Translating such objects must not panic,
 // must produce valid JSON for nginx, and must give short, well-formed error messages.
 func FuzzDamagedObjects(f *testing.F) {
-	// An edit is a pair of templates: an object's name and its YAML. The HTTPRoute is added four times, so that it is chosen more often.
+	// An edit is a pair of templates: an object's name and its YAML.
 	edits := randomEdits() // the package's templates for Gateways, routes, Services and so on
+	// Add an HTTPRoute with many features. It is added four times, so that it is chosen more often.
 	for range 4 {
 		edits = append(edits, [2]string{
 			"HTTPRoute a/<u|v>",
@@ -84,10 +85,10 @@ func FuzzDamagedObjects(f *testing.F) {
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		s := newScene(t) // a fake cluster; the fragment toEdge attaches a route to the Gateway from putGateway
+		s := newScene(t) // a fake cluster
 		rng := rand.New(rand.NewPCG(seed, 0))
-		s.putGateway(webListener)
-		if seed%2 == 0 { // Half of the runs have no address pools.
+		s.putGateway(webListener) // the Gateway to which toEdge, above, attaches the routes
+		if seed%2 == 0 {          // Half of the runs have no address pools.
 			s.Options.Addresses.Pools = nil
 		}
 		for range 100 {

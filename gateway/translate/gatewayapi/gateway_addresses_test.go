@@ -7,9 +7,8 @@ import (
 	"headgate/gateway/ipam"
 )
 
-// A Gateway selects its address pool with the same annotations and labels as a LoadBalancer Service, including those of MetalLB and
-// Cilium.
-// The default pool "edge" starts at 192.0.2.10.
+// A Gateway selects its address pool with the same annotations and labels as a LoadBalancer Service, including those of MetalLB and Cilium.
+// There are three pools: the default pool "edge" starts at 192.0.2.10, "private" has only 198.51.100.20, and "inner" has only 203.0.113.1.
 func TestGatewaySelectsAnAddressPool(t *testing.T) {
 	const private = "198.51.100.20"
 	for _, c := range []struct {
@@ -24,7 +23,7 @@ func TestGatewaySelectsAnAddressPool(t *testing.T) {
 		{"", "annotations: {lbipam.cilium.io/ips: " + private + "}", private},
 		{"annotations: {io.cilium/lb-ipam-ips: 10.0.0.1}", "", ""}, // The address is in no pool.
 		{"", "labels: {io.cilium/lb-ipam-pool: private}", private},
-		{"", "labels: {zone: inner}", "203.0.113.1"},
+		{"", "labels: {zone: inner}", "203.0.113.1"}, // The pool "inner" selects this label.
 		// headgate's own annotation takes precedence.
 		{"annotations: {headgate.io/address-pool: edge}", "annotations: {metallb.io/address-pool: private}", "192.0.2.10"},
 	} {

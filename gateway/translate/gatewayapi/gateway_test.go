@@ -10,16 +10,13 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
+// httpsListener returns the YAML of an HTTPS listener that uses the Secret "cert". more holds further fields, such as "port: 443".
 func httpsListener(name, more string) string {
 	return "{name: " + name + ", protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, " + more + "}"
 }
 
-// newScene returns a test cluster with headgate's GatewayClass "us", and a TLS Secret "cert" in each of the namespaces a and b.
-// s.putGateway stores the Gateway a/edge with the given listeners and further fields of its spec. s.Spec and s.Apply store other objects,
-// and s.Put with nil deletes one. webListener is an HTTP listener named "web" on port 80. toEdge attaches a route to the Gateway, and toApp
-// gives the route a backend.
-//
-// s.expect builds the configuration and checks lines of the form "subject = value". An empty value means that there is none.
+// These tests run on a scene, which is a fake cluster with headgate's GatewayClass "us", and a TLS Secret "cert" in each of the namespaces
+// a and b. s.expect runs a build, and checks lines of the form "subject = value". An empty value means that there is none.
 //
 //	edge = ok                    the conditions of the object "edge"
 //	edge.web = 1 ok              the number of routes on the listener "web", and its conditions
@@ -33,8 +30,8 @@ func httpsListener(name, more string) string {
 // Once the GatewayClass names another controller, headgate must neither serve its objects nor write their status.
 func TestOnlyOurClassesAreServed(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(webListener)
-	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	s.putGateway(webListener)                 // the Gateway a/edge, with the HTTP listener "web" on port 80
+	s.Spec("HTTPRoute a/shop", toEdge, toApp) // a route from that Gateway to the Service app
 	s.expect("us = ok", "edge = ok", "edge.web = 1 ok", "shop = ok", "hosts = @web")
 	s.Spec("GatewayClass us", "controllerName: example.org/other")
 	s.expect("us =", "edge =", "shop =", "hosts =", "edge problems =")
@@ -50,7 +47,7 @@ func TestOnlyOurClassesAreServed(t *testing.T) {
 func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 	const unsupported = "!Accepted:UnsupportedValue !Programmed:Invalid"
 	const https = "port: 443, protocol: HTTPS, tls: "
-	const unresolved = "!Programmed:Invalid !ResolvedRefs:"
+	const unresolved = "!Programmed:Invalid !ResolvedRefs:" // The cases append the reason.
 	for _, c := range []struct{ spec, field, want string }{
 		{"port: 81, protocol: SCTP", "protocol", "!Accepted:UnsupportedProtocol !Programmed:Invalid"},
 		{"port: 65616, protocol: HTTP", "port", unsupported},
@@ -76,6 +73,7 @@ func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 // Conflicting listeners within one Gateway are all rejected. Otherwise the Gateway wins over a ListenerSet, and an older ListenerSet wins
 // over a younger one.
 func TestListenerConflicts(t *testing.T) {
+	// conflicted returns the expected status of a listener that has lost a conflict. reason is "Protocol" or "Hostname".
 	conflicted := func(reason string) string {
 		return fmt.Sprintf("0 !Accepted:%[1]s !Programmed:%[1]s Conflicted:%[1]s", reason+"Conflict")
 	}
@@ -85,6 +83,7 @@ func TestListenerConflicts(t *testing.T) {
 		"edge.tcp = "+conflicted("Protocol"), "edge.udp = 0 ok")
 
 	const shop = "{name: shop, port: 80, protocol: HTTP, hostname: shop.example}"
+	// At first, the Gateway does not allow ListenerSets.
 	s.putGateway(webListener)
 	s.Spec("ListenerSet b/older", "parentRef: {name: edge, namespace: a}", "listeners: ["+shop+", {name: tcp, port: 80, protocol: TCP}]")
 	s.Spec("ListenerSet a/younger", "parentRef: {name: edge}", "listeners: ["+shop+"]")
@@ -93,7 +92,7 @@ func TestListenerConflicts(t *testing.T) {
 	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+conflicted("Protocol"),
 		"younger.shop = "+conflicted("Hostname"),
 		"younger = !Accepted:ListenersNotValid !Programmed:ListenersNotValid")
-	s.Put("ListenerSet b/older", nil)
+	s.Put("ListenerSet b/older", nil) // deletes the ListenerSet
 	s.expect("older =", "younger = ok")
 }
 
@@ -111,6 +110,7 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	}
 	const closed = "!Accepted:NoValidCACertificate !Programmed:Invalid !ResolvedRefs:"
 	expect(closed + "RefNotPermitted")
+	// Result.ConfigMaps lists the ConfigMaps that the daemon must read.
 	if watched := s.Build().ConfigMaps; len(watched) > 0 {
 		t.Errorf("%v are read without a grant", watched)
 	}
@@ -125,7 +125,7 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	expect(closed + "InvalidCACertificateRef")
 }
 
-// A Gateway can request addresses in spec.addresses. The test cluster can assign 192.0.2.20, but not 198.51.100.1.
+// A Gateway can request addresses in spec.addresses. 192.0.2.20 is in the address pool of the test cluster, and 198.51.100.1 is not.
 func TestWantedAddresses(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener, "addresses: [{type: NamedAddress, value: x}]")

@@ -61,6 +61,7 @@ func randomEdits() [][2]string {
 				", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}",
 		},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
+		// This HTTPRoute may reference an EdgePolicy. It may also have a second rule with a regex, of which "(broken" is invalid.
 		{
 			"HTTPRoute <a|b>/<p|q>",
 			"spec: {" + parents + hosts +
@@ -71,6 +72,7 @@ func randomEdits() [][2]string {
 			"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>",
 			"metadata: {annotations: {" + policyAnnotation + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}",
 		},
+		// The optional second rule, "{}", makes the route invalid.
 		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
 		{
 			"ReferenceGrant b/<p|q>",
@@ -85,6 +87,7 @@ func randomEdits() [][2]string {
 			"SecurityPolicy.gateway.envoyproxy.io <a|b>/p",
 			"spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}",
 		},
+		// The address 192.0.2.300 and the pause "soon" are invalid.
 		{
 			"EdgePolicy <a|b>/<p|q>",
 			"spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: " +
@@ -107,6 +110,7 @@ func randomEdits() [][2]string {
 	}
 }
 
+// choice matches an innermost "<x|y>", which contains no further choice.
 var choice = regexp.MustCompile(`<[^<>]*>`)
 
 // choose replaces each "<x|y>" in a template with a random option, innermost first.
@@ -175,7 +179,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	}
 }
 
-// sceneWithRoutes creates a Gateway with the given number of routes. edit changes the path of one route.
+// sceneWithRoutes returns a fake cluster with a Gateway and the given number of routes. edit(3, 7) changes the path of route 3 to /7.
 func sceneWithRoutes(t testing.TB, routes int) (s scene, edit func(route, version int)) {
 	s = newScene(t)
 	s.putGateway(webListener, allowAllListenerSets)

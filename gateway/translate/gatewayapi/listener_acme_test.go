@@ -10,16 +10,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A scene is a fake cluster. Its Secret a/cert is valid for *.example, as wildcardCertificate is, and the Secret "none" does not exist.
-// Put, Apply and Spec write an object, and Put with nil deletes it. An "order" is a request to get or renew a certificate through ACME.
+// These tests run on a scene, which is a fake cluster. Its Secret a/cert is valid for *.example, and the Secret "none" does not exist. An
+// "order" is a request to get or renew a certificate through ACME. Certificates that ACME has issued are Secrets in the pseudo-namespace
+// "@acme".
 
 // Changing the ACME annotation must take effect, although Kubernetes does not increase an object's generation for that.
-// Secrets in the pseudo-namespace "@acme" are certificates that ACME has issued.
 func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	written := s.putGateway("{name: https, port: 443, protocol: HTTPS, hostname: x.example, tls: {certificateRefs: [{name: cert}]}}")
-	// check changes only the annotation, in a copy of the snapshot. want ends with the certificate that the listener serves.
+	// check changes only the annotation, in a copy of the snapshot, and runs a build. want has the numbers of orders and of problems, and the
+	// certificate that the listener serves.
 	check := func(annotation, want string) {
 		t.Helper()
 		edited := *written
@@ -41,9 +42,11 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	check("yes", "0 orders, 1 problems, a/cert") // an invalid value
 }
 
-// expectOrdersAndCertificates runs a build and compares a summary with want. The parts are "<host> for <object>" for each ACME order,
-// "offers <Secret> only=<bool>" for each certificate of the first listener, and "<reason> at <object>" for each problem.
-// only=true means that the certificate is used only for the specific names that it was chosen for.
+// expectOrdersAndCertificates runs a build, and compares a summary with want. The summary has these parts, separated by "; ":
+//   - "<host> for <object>" for each ACME order.
+//   - "offers <Secret> only=<bool>" for each certificate of the first listener. With only=true, the certificate is used only for the
+//     specific names that it was chosen for.
+//   - "<reason> at <object>" for each problem.
 func (s scene) expectOrdersAndCertificates(want string) {
 	s.t.Helper()
 	r := s.Build()
@@ -69,6 +72,7 @@ func (s scene) edgeWithACME(listener string) {
 		"}]}")
 }
 
+// putRouteWithHosts writes an HTTPRoute for the Gateway a/edge. hosts is a list such as "x.example, y.example".
 func (s scene) putRouteWithHosts(name, hosts string) {
 	s.Spec("HTTPRoute "+name,
 		"parentRefs: [{name: edge, namespace: a}], hostnames: ["+hosts+"], rules: [{backendRefs: [{name: app, port: 80}]}]")
@@ -80,7 +84,7 @@ func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
 		s.UseACME(claim.ACME{On: true})
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
 		s.expectOrdersAndCertificates("")
-		// Each exact hostname of a route is ordered. A wildcard hostname is not, so its route gets a problem.
+		// A certificate is ordered for each exact hostname of a route. None is ordered for a wildcard, so that route gets a problem.
 		s.putRouteWithHosts("b/shop", "x.example, y.example")
 		s.putRouteWithHosts("a/all", "'*.all.example'")
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
@@ -88,6 +92,7 @@ func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
 		s.Put("Secret @acme/x.example", wildcardCertificate())
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: cert}]}")
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")
+		// Once no route has x.example, its certificate is neither ordered nor offered.
 		s.putRouteWithHosts("b/shop", "y.example")
 		s.expectOrdersAndCertificates("y.example for b/shop; offers a/cert only=false")
 	}
@@ -115,14 +120,17 @@ func TestFirstOrderNeedsTheOwnerOfTheHostName(t *testing.T) {
 	s.putRouteWithHosts("a/shop", "x.example")
 	s.expectOrdersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
 
+	// The owner's namespace attaches a route, which allows the order.
 	s.putRouteWithHosts("b/moving", "x.example")
 	s.expectOrdersAndCertificates("x.example for a/edge; offers a/cert only=false")
 
+	// Without that route, the Gateway may only renew a certificate that exists.
 	s.Put("HTTPRoute b/moving", nil)
 	s.expectOrdersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
 	s.Put("Secret @acme/x.example", wildcardCertificate())
 	s.expectOrdersAndCertificates("x.example for a/edge; offers @acme/x.example only=false")
 
+	// The Ingress is recreated, which makes the Gateway the owner.
 	s.Put("Secret @acme/x.example", nil)
 	s.Put("Ingress b/old", nil)
 	s.Apply("Ingress b/young", fmt.Sprintf(ingress, true))

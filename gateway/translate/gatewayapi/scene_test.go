@@ -39,6 +39,7 @@ func newScene(t testing.TB) scene {
 	return s
 }
 
+// wildcardCertificate returns a TLS Secret that is valid for *.example.
 func wildcardCertificate() *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"*.example"}})
 }
@@ -48,6 +49,8 @@ func (s scene) putGateway(listeners string, specFields ...string) *snapshot.Gate
 	return s.Spec("Gateway a/edge", append(specFields, "gatewayClassName: us", "listeners: ["+listeners+"]")...).(*snapshot.Gateway)
 }
 
+// putReferenceGrant creates a ReferenceGrant. For example, putReferenceGrant("b/all", "HTTPRoute", "a", "kind: Service") lets the
+// HTTPRoutes of the namespace a use the Services of the namespace b.
 func (s scene) putReferenceGrant(name, fromKind, fromNamespace, to string) {
 	s.Spec("ReferenceGrant "+name,
 		fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
@@ -70,7 +73,8 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 		case c.Reason == "NoConflicts": // healthy, although the condition is False
 		case c.Status == metav1.ConditionFalse:
 			words = append(words, "!"+c.Type+":"+c.Reason)
-		// An ordinary healthy condition repeats its type as the reason, and is omitted. DefaultGateway is always listed.
+		// An ordinary healthy condition repeats its type as the reason, and is omitted. The condition DefaultGateway is listed even then, because
+		// tests check whether it is present.
 		case c.Reason != c.Type || c.Type == "DefaultGateway":
 			words = append(words, c.Type+":"+c.Reason)
 		}
@@ -87,6 +91,7 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 //	edge.web = 1 ok              the number of attached routes and the conditions of a listener
 //	edge sets = 1                the number of attached ListenerSets
 //	edge addresses = 192.0.2.10  the addresses of a Gateway
+//	policy = edge ok             for each Gateway that a policy affects, its name and the policy's conditions
 //	shop problems = spec.rules   the fields of an object that have problems
 //	hosts = a.example@web        the served host names and their listeners
 //	upstreams = a/app/80         the Service ports that receive traffic
@@ -94,7 +99,7 @@ func (s scene) expect(lines ...string) {
 	s.t.Helper()
 	result := s.Build()
 	got := map[string][]string{}
-	add := func(subject string, verdict ...any) { got[subject] = append(got[subject], fmt.Sprint(verdict...)) }
+	add := func(subject string, value ...any) { got[subject] = append(got[subject], fmt.Sprint(value...)) }
 	statuses := gatewayapi.StatusesOf(result.Report)
 	for _, o := range statuses.Classes {
 		add(o.Name, s.formatConditions(o.Meta, o.Status.Conditions))

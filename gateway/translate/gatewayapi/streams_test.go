@@ -1,7 +1,7 @@
 package gatewayapi_test
 
-// These tests cover TCPRoutes, UDPRoutes and TLSRoutes. toEdge attaches a route to the Gateway "edge", and toApp sends it to the
-// Service "app". s.Put with nil deletes an object. s.expect checks the status:
+// These tests cover TCPRoutes, UDPRoutes and TLSRoutes. They run on a scene, which is a fake cluster. The YAML fragment toEdge attaches a
+// route to the Gateway "edge", and toApp is a rule for the Service "app". s.expect runs a build, and checks statuses:
 //
 //	"db = ok"                   the route db is healthy; otherwise its conditions are listed, with "!" for False
 //	"db problems = spec.rules"  the fields in which db has problems
@@ -19,11 +19,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// expectStreams checks the TCP, UDP and TLS forwarding rules. Each line is "<port> <route> <upstream>=<weight> ...", and TLS streams
-// also list [server names] and [certificates]. A weight without an upstream, as in "=3", is the share of connections that is rejected.
-// An upstream that ends in "#tcp4" or "#udp4" is forwarded by the kernel, and one that ends in "#tcp" by the stream process.
-// For example, "53 old a/app/80#tcp4=6 =3" means that the route old has port 53, sends 6 of 9 connections to port 80 of the Service
-// a/app, and rejects the other 3. The stream process is headgate's TCP proxy in user space.
+// expectStreams runs a build, and checks the TCP, UDP and TLS forwarding rules. Each argument describes one rule. For example:
+//
+//	53 old a/app/80#tcp4=6 =3
+//	443 old [a.example] [a/cert] a/app/80#tcp=1
+//
+// In the first example, the route "old" has port 53. It sends 6 of 9 connections to port 80 of the Service a/app, and rejects the other 3.
+// The second example is a TLS route, which also lists its server names and its certificates.
+//
+// The kernel forwards to an upstream that ends in "#tcp4" or "#udp4". The stream process forwards to one that ends in "#tcp".
 func (s scene) expectStreams(want ...string) {
 	s.t.Helper()
 	r := s.Build()
@@ -54,14 +58,14 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	// a/app has the weights 5+1. The missing Service (2) and b/app, which lacks a ReferenceGrant (1), are rejected.
 	s.expectStreams("53 old a/app/80#tcp4=6 =3", dns)
 	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
-	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service")
+	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service") // lets the TCPRoutes of namespace a use the Services of b
 	s.expectStreams("53 old a/app/80#tcp4=6 =2 b/app/80#tcp4=1", dns)
 	// Even without a usable backend, the older route keeps the port. The newer route gets it only when the older one is deleted.
 	for _, backends := range []string{"", "{name: app, port: 80, weight: 0}", "{name: app, port: 80, weight: -1}"} {
 		s.Spec("TCPRoute a/old", toEdge, "rules: [{backendRefs: ["+backends+"]}]")
 		s.expectStreams("53 old", dns)
 	}
-	s.Put("TCPRoute a/old", nil)
+	s.Put("TCPRoute a/old", nil) // deletes the route
 	s.expectStreams("53 new a/app/80#tcp4=1", dns)
 }
 
@@ -79,6 +83,7 @@ func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 
 func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s := newScene(t)
+	// The listener "any" passes TLS through. The listener "some" terminates TLS for the names that match *.example.
 	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: ` +
 		`"*.example", tls: {certificateRefs: [{name: cert}]}}`)
 	s.Spec("TLSRoute a/old", toEdge, toApp, "hostnames: [a.example, a.test]")
@@ -86,7 +91,7 @@ func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	const app = " a/app/80#tcp=1"
 	s.expectStreams("443 old [a.example] [a/cert]"+app, "443 old [a.test] []"+app, "443 new [b.test] []"+app)
 	s.expect("new problems = spec.hostnames", "old problems =")
-	s.Put("Secret a/cert", nil) // must not turn into passthrough
+	s.Put("Secret a/cert", nil) // Without its certificate, a.example must disappear. It must not move to the passthrough listener.
 	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
 }
 
@@ -113,6 +118,7 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 // Another program already uses the listener's UDP port on the host's own addresses. The listener still works on a virtual IP (VIP),
 // so it is fully available, partly available or unavailable depending on its addresses.
 func TestUDPPortInUseByAnotherProgram(t *testing.T) {
+	// The listener's conditions. In the second case, Accepted is still True, but its reason reports the port.
 	const unavailable = "!Accepted:PortUnavailable !Programmed:Invalid"
 	const partlyAvailable = "Accepted:PortUnavailable"
 	for name, c := range map[string]struct {
@@ -132,12 +138,13 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			if c.vip != "" {
 				s.Options.VIPs = []netip.Addr{netip.MustParseAddr(c.vip)}
 			}
+			// Without a pool, the Gateway listens on the host's own addresses.
 			if c.requestedAddress == "" {
 				s.Options.Addresses.Pools = nil
 			}
 			s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}", "addresses: ["+c.requestedAddress+"]")
 			s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
-			// Report every UDP port that the build needs as taken. FromScratch, below, builds again without any cached results.
+			// Report every UDP port that the build needs as taken.
 			taken := map[netip.AddrPort]compose.TakenPort{}
 			for _, a := range s.Build().UDPPorts {
 				taken[a] = compose.TakenPort{Why: "taken", OnSomeAddresses: c.takenOnSomeAddresses}
@@ -145,7 +152,7 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			s.ReportTakenUDP(taken)
 			s.expect("edge.udp = 1 "+c.want, "edge.tcp = 0 ok")
 			s.expectStreams("53 dns a/app/53#udp4=1")
-			problems := s.FromScratch().Problems
+			problems := s.FromScratch().Problems // builds again, without any cached results
 			wantWarning := c.want == partlyAvailable
 			switch {
 			case c.want == "ok":
@@ -163,19 +170,24 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 	}
 }
 
-// Each case starts with a valid route to the Service "app" and applies edits. If "app" is still served afterwards,
-// the route has fallen back to its last valid version.
-// Every case runs for a TCPRoute, a UDPRoute and a TLSRoute. PORT in an edit stands for the Service's port, and KIND for the name of the
-// matching listener. rules(...) formats the field "rules". A second rule, a negative weight and more than 16 backends are invalid.
+// Each case starts with a valid route to the Service "app", and applies edits. If "app" is still served afterwards, the route has fallen
+// back to its last valid version. A second rule, a negative weight and more than 16 backends make a route invalid.
+//
+// Every case runs for a TCPRoute, a UDPRoute and a TLSRoute. In the YAML, PORT stands for the Service's port, and KIND for the name of the
+// matching listener.
 func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	const (
+		// Entries of backendRefs.
 		app      = "{name: app, port: PORT}"
 		other    = "{name: other, port: PORT}"
 		negative = "{name: other, port: PORT, weight: -1}"
-		moved    = "parentRefs: [{name: edge, sectionName: KIND}], "
-		partly   = "PartiallyInvalid:UnsupportedValue"
-		refused  = "!Accepted:UnsupportedValue"
+		// An edit that starts with moved has other parentRefs than the first version, because it names the listener.
+		moved = "parentRefs: [{name: edge, sectionName: KIND}], "
+		// Expected conditions of the route.
+		partly  = "PartiallyInvalid:UnsupportedValue"
+		refused = "!Accepted:UnsupportedValue"
 	)
+	// rules(rule(a, b), rule(c)) gives "rules: [{backendRefs: [a, b]}, {backendRefs: [c]}]".
 	rule := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
 	for name, c := range map[string]struct {
 		edits                       []string
@@ -233,11 +245,11 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 				check("after a restart", s.Build())
 				s.Put(route+" a/db", nil)
 				s.Build()
-				// Restart returns the state that is saved on disk. After the deletion, that state must hold no last valid version. Its field
-				// Classless is about Ingresses, so it is ignored.
-				kept := s.Restart()
-				if !kept.Kept.Equal(snapshot.Kept{Classless: kept.Classless}) {
-					t.Errorf("%+v outlives its route", kept)
+				// Restart returns the state that is saved on disk. After the deletion, the last valid versions in that state (Kept) must be empty. The
+				// field Classless is about Ingresses, so it is copied into the expected value.
+				saved := s.Restart()
+				if !saved.Kept.Equal(snapshot.Kept{Classless: saved.Classless}) {
+					t.Errorf("%+v outlives its route", saved)
 				}
 			})
 		}
@@ -254,5 +266,5 @@ func TestTheLastValidBackendsNeedTheirGrant(t *testing.T) {
 	s.Spec("TCPRoute a/db", toEdge, "rules: [{backendRefs: [{name: app, port: 80, weight: -1}]}]")
 	s.expectStreams("53 db b/app/80#tcp4=1")
 	s.Put("ReferenceGrant b/all", nil)
-	s.expectStreams("53 db =1")
+	s.expectStreams("53 db =1") // All connections are rejected.
 }

@@ -12,13 +12,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A scene is a simulated cluster, in which an object is named like "Gateway a/edge". Spec creates an object from the fields of its spec.
-// expect runs a build and checks statuses: "web = ok" means that all conditions of the route web are good.
-// webListener is the HTTP listener "web", toEdge is a parentRef to the Gateway edge, and toApp is a rule for the Service app.
-
-// putFromCluster decodes and stores an object as if it came from the API server, so its spec may have fields that headgate does not know.
+// putFromCluster adds an object to the scene, which is the fake cluster of this package's tests. The object is decoded as if it came from
+// the API server, so its spec may have fields that headgate does not know. name has the form "Gateway a/edge".
 func (s scene) putFromCluster(name, spec string) snapshot.Object {
 	s.t.Helper()
+	// Every object also gets an unknown field in its status, which must have no effect.
 	raw, err := yaml.YAMLToJSON([]byte("{spec: {" + spec + "}, status: {novelty: 1}}"))
 	if err != nil {
 		s.t.Fatal(err)
@@ -54,7 +52,7 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 			s := newScene(t)
 			s.putFromCluster("Gateway a/edge",
 				"gatewayClassName: us, listeners: [{name: secure, port: 443, protocol: HTTPS, "+c.listener+"}, "+webListener+"], "+c.spec)
-			s.expect("edge.web = 0 ok") // the other listener has no routes, and is fine
+			s.expect("edge.web = 0 ok") // The other listener, webListener, has 0 routes and healthy conditions.
 			result := s.Build()
 			if closed := result.Model.Gateways.Listeners[0].Closed; closed != c.closed {
 				t.Errorf("the listener is closed: %t, want %t; problems:\n%s", closed, c.closed, composetest.Problems(result))
@@ -69,23 +67,24 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 // An unknown field in a match or a filter may restrict access, so its rule must fail closed. Any unknown field must be reported.
 func TestUnknownFieldsOfARule(t *testing.T) {
 	const backend = "backendRefs: [{name: app, port: 80}]"
-	var defaults strings.Builder // more unknown fields than the decoder reports in one pass
+	var manyUnknownFields strings.Builder // 150 harmless unknown fields, which is more than the decoder reports in one pass
 	for i := range 150 {
-		fmt.Fprintf(&defaults, "a%d: 1, ", i)
+		fmt.Fprintf(&manyUnknownFields, "a%d: 1, ", i)
 	}
 	for rule, wantClosed := range map[string]bool{
 		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                      true,
 		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                            true,
 		"backendRefs: [{name: app, port: 80, filters: [{type: CORS, cors: {strict: true}}]}]": true,
-		defaults.String() + backend + ", matches: [{clients: []}]":                            true,
-		defaults.String() + backend:                                                           false,
+		manyUnknownFields.String() + backend + ", matches: [{clients: []}]":                   true,
+		manyUnknownFields.String() + backend:                                                  false,
 		backend + ", sessionPersistence: {idleTimeout: 1h}":                                   false,
 		backend + ", sessionPersistence: {cookie: {path: /cart}}":                             false,
 	} {
 		s := newScene(t)
 		s.putGateway(webListener)
+		// First serve a valid version, which sends all requests to the Service app. The route must not fall back to this unprotected version.
 		s.Spec("HTTPRoute a/web", toEdge, toApp)
-		s.expect("web = ok") // the route must not fall back to this unprotected version
+		s.expect("web = ok")
 		s.putFromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
 		result := s.Build()
 		if closed := len(result.Model.Hosts[0].Routes[0].Backends) == 0; closed != wantClosed {

@@ -12,9 +12,6 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A composetest.World is an in-memory cluster. Apply stores an object from YAML, Spec stores an object from the entries of its spec, and
-// Build computes what headgate serves. Restart simulates a restart of the daemon with its saved state.
-
 func hasProblem(r *compose.Result, reason problem.Reason) bool {
 	return slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == reason })
 }
@@ -37,7 +34,7 @@ func rules(host string, paths int) string {
 // After headgate's default IngressClass is deleted, the two existing Ingresses are still served, with warnings.
 // An Ingress without a class that is created later is not served.
 func TestIngressesOutliveTheirClass(t *testing.T) {
-	w := composetest.NewWorld()
+	w := composetest.NewWorld() // a fake cluster; Build computes what headgate serves
 	w.Apply("IngressClass headgate", `{metadata: {annotations: {ingressclass.kubernetes.io/is-default-class: "true"}},
   spec: {controller: headgate.io/ingress}}`)
 	w.Spec("Ingress shop/named", "ingressClassName: headgate", rules("named.test", 1))
@@ -54,15 +51,17 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 		if !hasProblem(result, problem.ClassNotFound) || !hasProblem(result, problem.ClassMissing) {
 			t.Errorf("%s, want the problems ClassNotFound and ClassMissing, got %v", when, result.Problems)
 		}
-		w.Restart()
+		w.Restart() // simulates a restart of the daemon, which keeps its saved state
 	}
+	// If another controller takes over the name of the class, headgate must stop serving the Ingresses.
 	w.Spec("IngressClass headgate", "controller: example.org/other")
 	if served := w.Build().ServedObjects["Ingress"]; len(served) != 0 {
 		t.Errorf("%v are served, although the class belongs to another controller", served)
 	}
 }
 
-// The limit for aliases times paths is 32,768, which is 256 × 128. Above it, only the main host is served.
+// The number of an Ingress's aliases times the number of its paths may be at most 32,768. The test uses 256 aliases, so 128 paths just fit.
+// Above the limit, only the main host is served.
 func TestAliasesTimesPathsAreLimited(t *testing.T) {
 	for paths, wantHosts := range map[int]int{128: 1 + 256, 129: 1, 3000: 1} {
 		w := composetest.NewWorld()

@@ -43,8 +43,8 @@ describe("push headers", function()
     end
 end)
 
--- push_lock.new takes a shared dict and a clock. On failure, lock:take returns nil, a reason, and the pusher that holds the lock.
--- The reason is "busy" if another pusher holds the lock, and "base" if the previous part of the push is missing.
+-- push_lock.new takes a shared dict and a clock. On failure, lock:take returns nil, a reason, and the pusher that holds the lock. The
+-- reason is "busy" if another pusher holds the lock, and "base" if the previous part of the push has not arrived.
 describe("push lock", function()
     local function push(pusher, revision, part)
         return { pusher = pusher, revision = revision, part = part }
@@ -55,9 +55,9 @@ describe("push lock", function()
         assert.is_true(lock:take(push("a", 5, 1)))
         assert.same({ nil, "busy", "a" }, { lock:take(push("b", 5, 1)) })
         assert.is_true(lock:take(push("a", 5, 2)))
-        assert.same({ nil, "base", "a" }, { lock:take(push("a", 5, 4)) })
-        assert.same({ nil, "base", "a" }, { lock:take(push("a", 6, 3)) })
-        assert.is_true(lock:take(push("a", 6, 1)))
+        assert.same({ nil, "base", "a" }, { lock:take(push("a", 5, 4)) }) -- part 3 is missing
+        assert.same({ nil, "base", "a" }, { lock:take(push("a", 6, 3)) }) -- part 3 of another revision
+        assert.is_true(lock:take(push("a", 6, 1))) -- the holder may start a new push
         lock:release()
         assert.is_true(lock:take(push("b", 5, 1)))
     end)
@@ -85,7 +85,8 @@ describe("a control call", function()
     --   method, uri: the request; the default is GET /v1/state
     --   reports: the nginx.conf generation that each worker has reported at time 0, by PID
     --   retired: true if a reload has replaced the worker
-    --   meta, meta_boot: the metadata dict and its boot ID; any ID but "b" means that the worker's state dict is outdated
+    --   meta: the shared dict with the metadata, if the test needs its own
+    --   meta_boot: the boot ID in that dict. The worker's state dict has the ID "b", so any other ID means that the state dict is outdated.
     --   gone: the PID of a worker that has exited
     --   has_proc: true if /proc shows the workers
     --   now: the current time in seconds
@@ -99,6 +100,7 @@ describe("a control call", function()
                 pid = pid, generation = generation, revision = 0, at = 0, errors = {},
             }))
         end
+        -- Add the methods of a shared dict that the fakes lack.
         dict.capacity, dict.free_space = function() return 1 end, function() return 1 end
         meta.get_keys = function()
             local keys = {}
@@ -152,7 +154,8 @@ describe("a control call", function()
     it("tells which workers take no more connections", function()
         local meta, is_shutting_down = fixture.dict(), false
         meta:safe_set("boot", "b")
-        -- Worker 7 has a `leaving` callback, which returns true by its second report. Worker 8 has no such callback.
+        -- A worker's `leaving` callback tells whether it is shutting down. Worker 7 has one, which returns true by the worker's second
+        -- report. Worker 8 has none.
         for pid, leaving in pairs({ [7] = function() return is_shutting_down end, [8] = false }) do
             local worker_report = report.new({
                 meta = meta, now = function() return 0 end, encode = fixture.encode,
@@ -221,8 +224,8 @@ describe("a control call", function()
 end)
 
 describe("a worker's report", function()
-    -- Regression test: TTLs follow the wall clock. Setting the clock forward once expired all reports,
-    -- which made a healthy host give up its virtual IP.
+    -- TTLs follow the wall clock. With a TTL, setting the clock forward would expire all reports, and a healthy host would give up its
+    -- virtual IP.
     it("is stored without a TTL", function()
         local meta = fixture.dict()
         function meta:safe_set(key, value, ttl)

@@ -1,11 +1,10 @@
 local crashes = require "headgate.control.crashes"
 local fixture = require "spec.support.fixture"
 
--- A crash is detected when a worker starts with the same ID and load number as an earlier worker that did not shut down cleanly.
--- The load number increases with each reload of nginx. `meta` is the shared dict that holds these records.
--- read(meta, time) returns the number of crashes and the milliseconds since the last one.
+-- A crash is detected when a worker starts with the same ID and load number as an earlier worker that did not shut down cleanly. The load
+-- number increases with each reload of nginx.
 describe("crashes of workers", function()
-    local meta
+    local meta -- the shared dict that holds the records of the workers
 
     before_each(function() meta = fixture.dict() end)
 
@@ -20,6 +19,7 @@ describe("crashes of workers", function()
         assert.is_nil(crashes.read(meta, 100))
         start_worker({ id = 1, load = 1, time = 110 })
         start_worker({ id = 1, load = 1, time = 120 })
+        -- read returns the number of crashes, and the milliseconds since the last one: from second 120 to second 123.
         assert.same({ 2, 3000 }, { crashes.read(meta, 123) })
     end)
 

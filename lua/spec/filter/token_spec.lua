@@ -1,4 +1,4 @@
-require "spec.support.openssl"
+require "spec.support.openssl" -- provides OpenSSL outside nginx
 local base64url = require "headgate.filter.authenticate.base64url"
 local crypto = require "headgate.pdk.crypto"
 local fixture = require "spec.support.fixture"
@@ -8,7 +8,7 @@ local token = require "headgate.filter.authenticate.token"
 
 local SECRET = ("s"):rep(32)
 local NOW = 1000
--- parse_pushed reads the keys that the daemon sends. parse_published, below, reads a key set that a provider serves.
+-- An HMAC key with the test's secret. parse_pushed reads keys in the form in which the daemon sends them.
 local KEY = keys.parse_pushed({ { kty = "oct", k = base64url.encode(SECRET) } })[1]
 local HEADER = '{"alg":"HS256","kid":"a"}'
 local CLAIMS = '{"iss":"app","aud":["x","shop"],"sub":"ann","exp":2000,"nbf":900}'
@@ -19,6 +19,7 @@ local FRAGMENTS = {
     ("["):rep(100), '"crit":[],', '"exp":null,', '"aud":{"a":"shop"},', '"kid":{},', '"alg":[],',
 }
 
+-- Return a JWT with the given JSON texts as its header and its claims, signed with SECRET.
 local function sign(header, claims)
     local text = base64url.encode(header) .. "." .. base64url.encode(claims)
     return text .. "." .. base64url.encode(crypto.hmac("sha256", SECRET, text))
@@ -103,6 +104,7 @@ describe("a JWT", function()
                 { kty = "OKP", crv = "Ed25519", x = random_number(32), use = "sig" },
             })
             local damaged_set = fixture.decode(mutate(set))
+            -- parse_published reads a key set as an identity provider serves it, and skips the invalid keys.
             for _, key in ipairs(keys.parse_published(damaged_set)) do
                 for _, alg in ipairs({ "RS256", "PS512", "ES256", "EdDSA", "HS256" }) do
                     if keys.matches_header(key, { alg = alg }) then
@@ -149,7 +151,9 @@ describe("the signing keys of an identity provider", function()
         -- Advance the clock, and return "<ID of the current key> <number of fetches so far>". The initial key is called "pushed".
         local function after(seconds)
             clock = clock + seconds
-            dict:delete("keys asked a") -- expire the entry that limits how often the keys are fetched
+            -- This entry would allow only one fetch in a short time. The fake dict ignores its TTL, so remove it. "a" is the provider's
+            -- keysID.
+            dict:delete("keys asked a")
             key_cache.current(provider, client_request) -- fetches the keys if they are due
             local current_keys = key_cache.current(provider, client_request)
             return current_keys[1].kid .. " " .. calls

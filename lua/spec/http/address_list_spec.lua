@@ -10,8 +10,9 @@ local IPV4_MAPPED_PREFIX = ("00"):rep(10) .. "ffff"
 
 describe("an IP address list", function()
     local list = address_list.build({
-        -- A list holds sorted boundaries: each range's first address, then the first address after it. IPv6 omits trailing zeros.
-        -- These ranges are 10.0.0.0/8, 192.0.2.7, 255.0.0.0/8, ::/128 and 2001:db8::/32.
+        -- A list holds sorted boundaries. For each range, these are its first address and the first address after the range. IPv6
+        -- boundaries are hex digits without trailing zeros, so "" is ::. The ranges here are 10.0.0.0/8, 192.0.2.7, 255.0.0.0/8, ::/128 and
+        -- 2001:db8::/32.
         ipv4 = { 0x0a000000, 0x0b000000, 0xc0000207, 0xc0000208, 0xff000000, 2 ^ 32 },
         ipv6 = { "", "00000000000000000000000000000001", "20010db8", "20010db9" },
     })
@@ -47,31 +48,33 @@ describe("an IP address list", function()
         for _, malformed in ipairs({ "", "unix:", "10.0.0.1", ("\0"):rep(15), ("\10"):rep(17) }) do
             assert.is_false(address_list.admits(list, malformed), malformed)
         end
-        assert.is_false(address_list.admits(list, nil) or false)
+        assert.is_false(address_list.admits(list, nil) or false) -- the result may be nil or false
         local empty = address_list.build({ ipv4 = {}, ipv6 = {} })
         assert.is_false(address_list.admits(empty, address("0a000000")))
         assert.is_false(address_list.admits(empty, address(("00"):rep(16))))
     end)
 
     it("finds the right range among 10,000", function()
-        -- Each boundary starts a block of 256 addresses. The odd blocks are in the list, and the even blocks are the gaps.
+        -- Block i has the 256 addresses from i * 256. Each boundary starts a block, so the odd blocks are in the list, and the even blocks
+        -- are the gaps.
         local bounds = {}
         for i = 1, 20000 do
             bounds[i] = i * 256
         end
         local long = address_list.build({ ipv4 = bounds, ipv6 = {} })
         for i = 1, 19999 do
-            local ip = i * 256 + 7
+            local ip = i * 256 + 7 -- any address in block i
             local bytes = string.char(0, math.floor(ip / 65536), math.floor(ip / 256) % 256, ip % 256)
             assert.equal(i % 2 == 1, address_list.admits(long, bytes))
         end
     end)
 end)
 
--- Such a route is marked unavailable, so that it fails closed. The value "guarded" means that clients that pass its checks are served.
+-- The daemon marks such a route as unavailable, and puts its real settings into the field `guarded`. Lua code that does not know that field
+-- therefore fails closed. In the built route, unavailable = "guarded" means that the route serves the clients that pass its checks.
 describe("a route with an IP allow-list", function()
-    -- A virtual host as the daemon sends it. The empty path prefix, of length 0, leads to route 1. `source` is { kind, namespace, name,
-    -- Service, port }, and `clients` names the allow-list. In the built host, host[1] is that route.
+    -- Return a virtual host as the daemon sends it. Its only path prefix is "", which has the length 0 and leads to route 1. `source` has
+    -- the kind, namespace, name, Service and port, and `clients` names the allow-list. In the built host, host[1] is that route.
     local function host_config()
         return {
             name = "h", prefix = { [""] = 1 }, lengths = { 0 },

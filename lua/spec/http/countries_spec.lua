@@ -5,12 +5,14 @@ local countries = require "headgate.http.countries"
 describe("the GeoIP lookup", function()
     local path, time
 
+    -- Encode the arguments as 32-bit integers in the machine's byte order.
     local function pack_uint32(...)
         return ffi.string(ffi.new("uint32_t[?]", select("#", ...), ...), 4 * select("#", ...))
     end
 
-    --- Build a database file in which 192.0.2.0/24 and 2001:db8::100/120 belong to the country. It consists of a magic string, the numbers
-    -- of IPv4 and IPv6 ranges, a 20-byte ID, the first address of each range, and the country code of each range ("\0\0" for none).
+    --- Build a database file in which 192.0.2.0/24 and 2001:db8::100/120 belong to the country. The file consists of a magic string, the
+    -- numbers of IPv4 and IPv6 ranges, a 20-byte ID, the first address of each range, and the country code of each range. Each range ends
+    -- where the next begins, and the code "\0\0" means no country.
     local function database_for(country)
         local id = country:rep(10) -- differs between databases, like the content hash in a real file
         local header = "HGC1" .. pack_uint32(3, 3) .. id
@@ -40,10 +42,12 @@ describe("the GeoIP lookup", function()
         local ipv6_prefix = "\32\1\13\184" .. ("\0"):rep(10) -- the first 14 bytes of 2001:db8::
         -- The keys are binary addresses. false means that the address belongs to no country.
         for address, want in pairs({
+            -- The addresses on both sides of each end of 192.0.2.0/24, and the lowest and highest IPv4 address.
             ["\0\0\0\0"] = false, ["\192\0\1\255"] = false, ["\192\0\2\0"] = "DE",
             ["\192\0\2\255"] = "DE", ["\192\0\3\0"] = false, ["\255\255\255\255"] = false,
             [("\0"):rep(10) .. "\255\255\192\0\2\1"] = "DE", -- ::ffff:192.0.2.1
             ["unix:"] = false, -- a client on a Unix socket
+            -- 2001:db8::ff, ::100, ::1ff and ::200, and the highest IPv6 address.
             [ipv6_prefix .. "\0\255"] = false, [ipv6_prefix .. "\1\0"] = "DE", [ipv6_prefix .. "\1\255"] = "DE",
             [ipv6_prefix .. "\2\0"] = false, [("\255"):rep(16)] = false,
         }) do

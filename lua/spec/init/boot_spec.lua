@@ -26,6 +26,7 @@ describe("boot", function()
         assert.equal(7, meta:get("revision"))
     end)
 
+    -- At its start, nginx loads its configuration from the state log, a file that the daemon writes. This fake file has no content.
     it("sets the checksum to 0 if the state log on disk is empty", function()
         local dict, meta = fixture.dict(), fixture.dict()
         local file = { read = function() end, close = function() end }

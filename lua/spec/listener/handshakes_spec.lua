@@ -30,7 +30,7 @@ local function offered(listener, server_name)
         parsed = function(id) return { chain = id } end, -- parses a certificate; here its ID stands for its chain
         reject = function(reason) rejected = reason end,
     })
-    local ingress_handler = error -- must not be called for a Gateway listener
+    local ingress_handler = error -- Lua's error(), so that the spec fails if the handler for Ingresses is called
     local choose_certificate = handlers.certificate(ingress_handler)
     choose_certificate()
     if rejected then
@@ -41,7 +41,8 @@ local function offered(listener, server_name)
     return table.concat(chains, " ")
 end
 
--- Describe one certificate of a listener. `only` means that the daemon has assigned it to the name, so it is offered alone.
+-- Describe one certificate of a listener. With `only`, the daemon has assigned the certificate to that name, so no other certificate is
+-- offered for the name.
 local function entry(id, algorithm, name, only)
     return { certificate = id, algorithm = algorithm, names = { name }, only = only }
 end
@@ -70,7 +71,8 @@ describe("the certificates of a listener", function()
         assert.equal("issued", offered(listener, "a.apps.test"))
         assert.equal("no-certificate", offered(listener, "other.test"))
         assert.equal("no-certificate", offered(listener, nil))
-        -- The fake connection was set up with "the old CAs", so this simulates a change of the client CAs during the handshake.
+        -- The connection was set up with the client CAs "the old CAs". If the listener's CAs change during the handshake, it must be
+        -- rejected.
         listener.authorities = "the new CAs"
         assert.equal("client-ca-unavailable", offered(listener, "a.apps.test"))
         listener.closed = true -- the listener fails closed

@@ -50,6 +50,7 @@ describe("LRU cache", function()
             assert.is_nil(is_released[value])
             is_released[value] = true
         end)
+        -- The step number n also serves as the value, so no value is stored twice.
         for n = 1, 5000 do
             local key = random(20)
             local value = large_cache:get(key)
@@ -64,6 +65,7 @@ describe("LRU cache", function()
                 large_cache:set(key, n)
             end
         end
+        -- Only the seven values that still fill the cache may be unreleased.
         local unreleased = 0
         for n in pairs(stored_values) do
             unreleased = unreleased + (is_released[n] and 0 or 1)

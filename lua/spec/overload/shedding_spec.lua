@@ -9,8 +9,9 @@ local TRUSTED_PROXY = "10.0.0.1" -- the default sender of requests
 --- Simulate a worker. Each admitted request holds two connections (client and backend) forever, unless it is "quick".
 -- So 750 requests use 75% of the limit.
 local function new_worker()
-    local worker = { now = 0, busy = 0, censuses = 0, pooled = {} } -- pooled lists idle backend connections
-    local accounts = {} -- the connections that each Service holds, by the number that shedding.lua assigns
+    -- busy counts the connections of requests, and pooled lists the idle connections to backends.
+    local worker = { now = 0, busy = 0, censuses = 0, pooled = {} }
+    local accounts = {} -- An account has the connections that one Service holds. Its key is a number that shedding.lua assigns.
     local current_account, client_ip
     -- A fake for nginx's connection table. shedding.lua calls assign() to say which Service's account the current request belongs to.
     -- census() returns a copy of all accounts. Its other findings, such as slow clients, stay empty in these tests.
@@ -54,7 +55,8 @@ local function new_worker()
         worker.busy = worker.busy + 2
     end
 
-    --- Send requests of the kind "quick", "hung" or "websocket"; return how many were admitted.
+    --- Send requests to a Service, one each millisecond, and return how many were admitted. A "quick" request ends at once. A "hung"
+    -- request waits for its response forever. A "websocket" has got its response, but stays open.
     function worker.send(count, kind, service, ip)
         local admitted = 0
         client_ip = ip or TRUSTED_PROXY
@@ -83,7 +85,7 @@ describe("load shedding", function()
     end)
 
     it("admits WebSockets up to 80 %", function()
-        assert.equal(800, worker.send(2000, "websocket", "shop/chat"))
+        assert.equal(800, worker.send(2000, "websocket", "shop/chat")) -- 800 * 2 connections are 80 % of 2000
     end)
 
     it("serves a busy neighbour in the same namespace with few censuses", function()
@@ -94,7 +96,8 @@ describe("load shedding", function()
 
     it("stops a hung Service before a larger healthy one", function()
         worker.send(650, "websocket", "shop/chat")
-        assert.is_true(worker.send(2000, "hung", "blog/web") < 150) -- 100 more requests reach 75 %
+        -- After 100 hung requests, the worker is 75 % full. Shedding must begin soon after that.
+        assert.is_true(worker.send(2000, "hung", "blog/web") < 150)
         assert.equal(10, worker.send(10, "websocket", "shop/chat"))
     end)
 
@@ -126,7 +129,7 @@ describe("load shedding", function()
     end)
 
     it("reports the fullest worker, its users, and shedding in the last minute", function()
-        -- Worker 1 has already published its low usage. The simulated worker is number 0.
+        -- The simulated worker is number 0 of 3. Worker 1 has already published its low usage.
         local stored = { ["connections/1"] = { used = 10, limit = CONNECTION_LIMIT, refused = false } }
         local function identity(value) return value end
         -- Each worker publishes its usage in the shared dict `meta`. This fake stores the tables directly, without encoding them.

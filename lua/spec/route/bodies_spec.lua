@@ -4,16 +4,14 @@ local peers_fixture = require "spec.support.peers_fixture"
 
 local MIB = 1024 * 1024
 
--- nginx buffers large request and response bodies in temporary files. bodies.lua shares that disk space (100 MiB here) fairly
--- between hostnames and namespaces. reserve() reserves space for the current request, and release() releases it.
--- The tests switch between requests by setting request_id.
+-- nginx buffers large request and response bodies in temporary files. bodies.lua shares that disk space (100 MiB here) fairly between
+-- hostnames and namespaces. reserve() reserves space for the current request, and release() releases it. The tests switch between requests
+-- by setting request_id.
 --
 -- The expected numbers follow from these shares:
---   - A host may use 4/5, and a namespace 9/10, of the space that the others leave free.
---   - Temporary files get half of the 1000 file descriptors. A host may use 4/5 of those that the others leave free.
+--   - A host may use 4/5 of the space that other hosts leave free. A namespace may use 9/10 of what other namespaces leave free.
+--   - Temporary files get half of the 1000 file descriptors. A host may use 4/5 of the files that other hosts leave free.
 --   - All responses together get half of the space, and one namespace gets half of that (25 MiB).
---
--- The arguments of reserve() are: host, length, the route's size limit, the route's nginx buffer profile, and the route.
 describe("the disk space for bodies", function()
     local request_id, free_disk_bytes, space
 
@@ -25,7 +23,7 @@ describe("the disk space for bodies", function()
             dict = peers_fixture.dict(clock), lossless_dict = peers_fixture.dict(clock), now = clock.now,
             random = math.random,
         }))
-        assert.is_true(shared:claim(1, function() return true end)) -- register worker 1; all workers are alive
+        assert.is_true(shared:claim(1, function() return true end)) -- register the worker with PID 1; all workers count as alive
         space = bodies.new({
             total_bytes = 100 * MIB,
             default_max_bytes = 0, -- no default size limit for a body
@@ -40,7 +38,8 @@ describe("the disk space for bodies", function()
 
     local UNKNOWN_LENGTH = -1
 
-    --- Start a new request with a body of size_mib, or of UNKNOWN_LENGTH. Report whether it is accepted.
+    --- Start a new request with a body of size_mib, or of UNKNOWN_LENGTH. Report whether it is accepted. max_body_bytes is the route's size
+    -- limit for a body, if it has one.
     local function start_upload(host, size_mib, max_body_bytes)
         request_id = request_id + 1
         if size_mib == UNKNOWN_LENGTH then
@@ -58,13 +57,14 @@ describe("the disk space for bodies", function()
     it("divides the temporary files among the hosts, and frees them", function()
         local function fill(host)
             local admitted = 0
-            while admitted < 1000 and start_upload(host, 1 / 32) do -- 32 KiB need a file, but reserve no space
+            while admitted < 1000 and start_upload(host, 1 / 32) do -- a body of 32 KiB needs a file, but reserves no space
                 admitted = admitted + 1
             end
             return admitted
         end
         assert.equal(400, fill("a")) -- 4/5 of 500 files
         assert.equal(80, fill("b")) -- 4/5 of the remaining 100
+        -- End all requests so far.
         for request = 1, request_id do
             request_id = request
             space:release()
@@ -101,7 +101,7 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("a", 60))
         assert.is_false(start_upload("b", 60))
         assert.is_true(start_upload("b", 0.01))
-        space:release()
+        space:release() -- ends that small upload
         request_id = 1 -- switch back to the first upload, and end it
         space:release()
         space:release() -- a second call is harmless
@@ -137,6 +137,7 @@ describe("the disk space for bodies", function()
             for i = 1, 200 do
                 request_id = request_id + 1
                 local host = namespace .. (i % 10)
+                -- The two nil arguments are the route's size limit and its profile.
                 if space:reserve(host, MIB, nil, nil, route) then
                     admitted = admitted + 1
                 end
@@ -155,7 +156,7 @@ describe("the disk space for bodies", function()
     it("initially reserves at most 1 MiB for a body of unknown length", function()
         assert.is_true(start_upload("a", UNKNOWN_LENGTH))
         assert.equal(MIB, space:usage().used)
-        -- Three hosts each take 4/5 of the rest. That leaves 1 MiB, of which host c may use only 4/5.
+        -- The hosts b, d and e each take 4/5 of what is left. That leaves 1 MiB, of which host c may use only 4/5.
         assert.is_true(start_upload("b", 79))
         assert.is_true(start_upload("d", 16))
         assert.is_true(start_upload("e", 3))
@@ -164,11 +165,12 @@ describe("the disk space for bodies", function()
     end)
 
     it("passes a body that exceeds its route's size limit, so that nginx rejects it", function()
-        assert.is_false(start_upload("a", 101))
+        assert.is_false(start_upload("a", 101)) -- no size limit, and too large for the space
         assert.is_true(start_upload("a", 101, 50 * MIB))
         space.default_max_bytes = MIB
         assert.is_true(start_upload("a", 101))
-        assert.is_false(space:reserve("a", 101 * MIB, nil, "large")) -- the default limit does not apply to another profile
+        -- The default limit applies only to the default profile of buffer settings. This route has the profile "large".
+        assert.is_false(space:reserve("a", 101 * MIB, nil, "large"))
     end)
 
     it("rejects a body that exceeds the free disk space", function()

@@ -4,11 +4,12 @@ local peers_fixture = require "spec.support.peers_fixture"
 local router = require "headgate.route.router"
 local state = require "headgate.shared.state"
 
--- Limits the Lua heap that each host and upstream takes in a worker (docs/performance.md). A LuaJIT table takes 64 bytes,
--- plus 24 per hash slot (allocated in powers of two) and 8 per array element. The limits allow an extra field, but no extra table.
+-- These tests limit the Lua heap that each host and each upstream takes in a worker (docs/performance.md). A LuaJIT table takes 64 bytes,
+-- plus 24 per hash slot (allocated in powers of two) and 8 per array element. The limits leave room for an extra field, but not for an
+-- extra table.
 describe("memory", function()
     local N = 2000 -- the number of objects over which each measurement is averaged
-    local CONFIG_VERSION = 1
+    local CONFIG_VERSION = 1 -- passed to every get(); it never changes, so cached objects stay valid
     local PATHS = { "", "/api", "/api/v2", "/login", "/static" }
     local dict_entries, object_count, hosts, upstreams, worker_state, peer_registry
 
@@ -38,9 +39,10 @@ describe("memory", function()
         return { name = "h" .. i .. ".test", prefix = prefix, lengths = lengths, routes = routes }
     end
 
-    local function upstream(i, n)
+    -- Return upstream number i in the daemon's format. Every endpoint of every upstream has its own address.
+    local function upstream(i, endpoint_count)
         local list = {}
-        for k = 1, n do
+        for k = 1, endpoint_count do
             list[k] = ("10.%d.%d.%d:8080"):format(100 + k, math.floor(i / 250), i % 250 + 1)
         end
         return { peers = list }
@@ -77,6 +79,7 @@ describe("memory", function()
         return (collectgarbage("count") - before) * 1024 / N
     end
 
+    -- paths_of(i) returns the paths of host number i.
     local function bytes_per_host(paths_of)
         for i = 1, N do
             store_object("host/h" .. i .. ".test", fixture.encode(host(i, paths_of(i))))
@@ -104,7 +107,7 @@ describe("memory", function()
         end
         return retained_bytes_per_call(function(i)
             local loaded = assert(upstreams:get("shop/s" .. i .. "/80", CONFIG_VERSION))
-            -- Serve one request, so that the upstream allocates its runtime state.
+            -- Simulate one request from its start to its end, so that the upstream allocates all of its runtime state.
             loaded.runtime:sync_health()
             assert(loaded.runtime:began())
             assert(balancer.pick(loaded, {}))
@@ -119,6 +122,7 @@ describe("memory", function()
 
     it("grows by about 200 bytes for each further endpoint", function()
         local bytes_with_ten = bytes_per_upstream(10)
+        -- The limit is that of two endpoints, plus 200 bytes for each of the eight others.
         assert.is_true(bytes_with_ten < 1300 + 8 * 200, bytes_with_ten .. " bytes an upstream of ten peers")
     end)
 end)

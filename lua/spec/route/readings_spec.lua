@@ -14,11 +14,13 @@ end
 
 describe("readings", function()
     it("are unambiguous if a path only encodes ordinary characters", function()
+        -- Both targets have only one reading. The query is not part of a reading.
         assert.equal("/a b/caf\195\169:1", readings_of("/a%20b/caf%c3%A9%3A1?/../%2F"))
         assert.equal("/", readings_of("?a"))
     end)
 
     it("cover every order of the backends' normalization steps", function()
+        -- The steps include merging slashes, resolving dot segments, dropping ";parameters", and decoding once or twice.
         assert.equal("/a/../b /a//../b /a/b /b", readings_of("/a//../b"))
         assert.equal("/ /a/.. /a/../b /a/..;/b /b", readings_of("/a/..;/b"))
         assert.equal("/a%252Fb /a%2Fb /a/b", readings_of("/a%252Fb"))
@@ -39,9 +41,10 @@ describe("readings", function()
 end)
 
 describe("checks", function()
-    -- Report whether passing the access checks of the route `passed` also satisfies those of `wanted`. route.steps holds the filters.
+    -- Report whether a request that passes the access checks of the route `passed` also satisfies those of the route `wanted`. The field
+    -- `steps` of a route holds its filters.
     local function implies(passed, wanted)
-        local function set(route) return checks.of({ checks = checks.build(route) }) end
+        local function set(route) return checks.of({ checks = checks.build(route) }) end -- the route's access checks, in comparable form
         return checks.includes(set(passed), set(wanted))
     end
     -- Build a route with an authentication filter, and optionally with the name of an IP allow-list.
@@ -66,6 +69,7 @@ describe("checks", function()
     end)
 
     it("do not count as passed under 'satisfy: any'", function()
+        -- `any` and `byAddress` are the filter's form of ingress-nginx's annotation "satisfy: any".
         -- This route accepts either a password or an office address, so passing it proves neither.
         local any = auth({ password = staff, any = true, byAddress = true }, "office")
         assert.is_false(implies(any, auth({ password = staff })))
@@ -83,8 +87,9 @@ describe("checks", function()
 end)
 
 describe("a route with denied paths", function()
-    -- Return why a request is rejected, or nil, on a catch-all route that denies ("closes") /Key on a.test.
-    -- With `loose`, paths are compared regardless of case and of a trailing slash.
+    -- Return why a request is rejected, or nil if it is accepted. The request has the URL path `target` and the hostname `name`. It matches
+    -- a catch-all route that denies ("closes") the path /Key on a.test. With `loose`, paths are compared regardless of case and of a
+    -- trailing slash.
     local function rejection_for(target, name, loose)
         local source = { "Ingress", "n", "i" }
         local host = router.build_host({
@@ -96,6 +101,7 @@ describe("a route with denied paths", function()
         })
         local nginx_variables = { host = name, request_uri = target }
         local function get(variable) return nginx_variables[variable] end
+        -- A fake of the worker's collection of hosts, which returns the same host for every name.
         local hosts = { get = function() return host end, get_if_cached = function() end }
         local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,

@@ -1,8 +1,8 @@
 local ffi = require "ffi"
 local quota_files = require "headgate.shared.quota_files"
 
--- Quota counts are stored in files that are hash tables, so that they survive restarts.
--- add(quota, client key, change, now) returns the count before the change, an error message, and whether another count was evicted.
+-- Quota counts are stored in files, so that they survive restarts. Each file is a hash table. files:add(quota, client key, change, now)
+-- returns the count before the change, an error message, and whether another count was evicted.
 describe("quota files", function()
     local NOW = 1800000000
     local folder
@@ -14,17 +14,19 @@ describe("quota files", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    -- Return the 16-byte key of client n, made of four 32-bit words. The first two words identify the client (7 is arbitrary).
-    -- The third word selects the hash bucket, and the multiplier spreads the clients.
+    -- Return the 16-byte key of client n, made of four 32-bit words. The first two words identify the client (7 is arbitrary). The third
+    -- word selects the hash bucket, and the multiplier spreads the clients over the buckets. The fourth word is 0.
     local function key(n)
         return ffi.string(ffi.new("uint32_t[4]", n, 7, n * 40503), 16)
     end
 
     it("keep a shared count between zero and the limit, and reset it for each period", function()
         local counts = {}
+        -- Each step uses a new object, as another worker would. A change of -1 takes one request back.
         for i, change in ipairs({ -1, 1, 1, 1, 1, 1, -1, 1 }) do
             counts[i] = quota_files.new(folder):add(QUOTA, key(1), change, NOW)
         end
+        -- These are the counts before each change. They never go below 0, or above the limit of 3.
         assert.same({ 0, 0, 1, 2, 3, 3, 3, 2 }, counts)
         local later = { file = QUOTA.file, ends = NOW + 120, requests = 3 }
         assert.equal(0, quota_files.new(folder):add(later, key(1), 1, NOW + 60))
@@ -51,7 +53,7 @@ describe("quota files", function()
     end)
 
     it("evict the lowest count when full, without affecting other files", function()
-        local files = quota_files.new(folder, { 1, 1 }) -- two buckets, so 64 slots
+        local files = quota_files.new(folder, { 1, 1 }) -- two levels of one bucket each; a bucket has 32 slots, so there are 64
         local evictions = 0
         local other = { file = "blog.identities", ends = QUOTA.ends, requests = 3 }
         files:add(other, key(1), 1, NOW)

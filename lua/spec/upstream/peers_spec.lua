@@ -1,33 +1,16 @@
 -- Tests the health and load tracking of peers (endpoints), with several fake workers that share memory and a clock.
 --
---   worker:runtime(id, config)        applies an upstream's configuration, and returns the worker's state for that upstream
---   worker:finished(id, status, get)  reports the end of a request, whose nginx variables `get` reads
---   runtime:sync_health()             applies the changes that other workers and the passing of time have caused
---   runtime:enter(peer)               counts a request in flight to a peer
---   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry, and returns the new mark
---   runtime:began(), runtime:retry()  count a request, and ask the retry budget for a retry
---   worker:sweep(exists, yield)       does the periodic cleanup, and tells the other workers which upstreams were used
---   unblocked(runtime)                lists the addresses of the peers that may be picked
+-- worker:runtime(id, config) applies the configuration of an upstream, and returns the worker's state for that upstream: its "runtime".
+-- worker:finished(id, status, get) reports the end of a request, whose nginx variables the function `get` reads.
 --
--- A peer that keeps failing is "ejected": it gets no requests until peer.ejected_until. The first ejection lasts 5 seconds.
--- "u|b:1" is the key under which the workers share that state for the peer b:1 of the upstream u.
---
--- A request's "mark" is the nginx variable $headgate_peer. It says where the request is counted as in flight:
---   ""     nowhere
---   "+"    against the upstream's concurrency limit
---   "a:1"  for that peer
---   "-"    nowhere, because its retry was refused
---
--- nginx's $upstream_* variables have one entry for each try. A header time of "-" or "- : " means that no response arrived.
---
--- clock.at is the monotonic time in seconds, and clock.jumped is added to it for the wall clock. A sweep renews the shared state
--- only once a minute, so several tests first advance the clock by 61 seconds.
+-- A peer that keeps failing is "ejected", so that it gets no requests for a while. The first ejection lasts 5 seconds.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
+-- unblocked(runtime) lists the addresses of the peers that may be picked. reader turns a table of nginx variables into a `get` function.
 local unblocked, reader = peers_fixture.unblocked_addresses, peers_fixture.reader
 
---- Return a reader for the nginx variables of a request whose last try got no response.
+--- Return a reader for the nginx variables of a request whose last try got no response. nginx then reports the header time as "-".
 local function failed_at(address)
     return reader({
         upstream_addr = address, upstream_header_time = "-", upstream_response_time = "0.001",
@@ -53,7 +36,7 @@ describe("peers", function()
 
     before_each(function()
         proxy = peers_fixture.proxy()
-        clock = proxy.clock
+        clock = proxy.clock -- clock.at is the monotonic time in seconds; the wall clock is clock.at + clock.jumped
     end)
 
     local function new_worker(options)
@@ -89,7 +72,7 @@ describe("peers", function()
         assert.same({ "a:1", "b:1", "c:1", "d:1" }, unblocked(runtime))
         fail_requests(worker1, "b:1", 1)
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
-        other:sync_health()
+        other:sync_health() -- applies the changes that other workers and the passing of time have caused
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(other))
         -- A worker that loads the upstream only now also sees the ejection.
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(new_worker():runtime("u", FOUR_PEERS)))
@@ -124,7 +107,7 @@ describe("peers", function()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
             clock.at = clock.at + 0.02
             runtime:sync_health()
-            other:sweep(nil, function() end)
+            other:sweep(nil, function() end) -- the other worker's periodic cleanup, in which it also sees the peer return
             assert.equal(4, #unblocked(runtime))
         end
         assert.same({ 5, 10, 20 }, durations)
@@ -145,7 +128,8 @@ describe("peers", function()
             -- A worker that looks for the first time now sees the same.
             local later = new_worker()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(later:runtime("u", FOUR_PEERS)))
-            assert.same({ 1, 0 }, { later.ejections:history("u|b:1") }) -- one recent ejection, and no failures since
+            -- "u|b:1" is the shared key for the peer b:1 of the upstream u. It has one recent ejection, and no failures since.
+            assert.same({ 1, 0 }, { later.ejections:history("u|b:1") })
             clock.at = clock.at + 4.9
             runtime:sync_health()
             assert.equal(3, #unblocked(runtime))
@@ -168,7 +152,8 @@ describe("peers", function()
 
     it("forget old failures even if the wall clock was put back", function()
         local worker = new_worker()
-        assert.equal(1, worker.ejections:record_failure("u|b:1")) -- records a failure, and returns the number of failures in a row
+        -- record_failure returns the number of failures in a row. The key "u|b:1" stands for the peer b:1 of the upstream u.
+        assert.equal(1, worker.ejections:record_failure("u|b:1"))
         clock.jumped = -86400
         clock.at = clock.at + 599 -- failures are remembered for 600 seconds
         assert.equal(2, worker.ejections:record_failure("u|b:1"))
@@ -183,6 +168,7 @@ describe("peers", function()
         local back_off = function(times)
             return worker.ejections:back_off(times, { base = 5, max = 300 })
         end
+        -- The first ejection lasts 5 s plus 20 %. From the seventh on (5 s * 2^6 = 320 s), the time is the maximum of 300 s plus 20 %.
         assert.equal(6, back_off(1))
         assert.equal(360, back_off(7))
         assert.equal(360, back_off(5000))
@@ -199,6 +185,7 @@ describe("peers", function()
         assert.is_true(runtime.panic)
         assert.equal(4, #unblocked(runtime))
         assert.is_true(runtime:describe().panic)
+        -- An upstream with a single peer also keeps using that peer after its ejection.
         local single = worker:runtime("v", { peers = { "a:1" } })
         for _ = 1, 3 do
             worker:finished("v", 504, failed_at("a:1"))
@@ -231,6 +218,7 @@ describe("peers", function()
         -- Now all peers that are up are ejected. Panic mode uses them again, but not the peer that is down.
         fail_requests(worker, "c:1")
         assert.same({ "b:1", "c:1" }, unblocked(runtime))
+        -- If all peers are down, all are used. In another upstream, the same addresses are not affected.
         runtime = worker:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
         assert.equal(2, #unblocked(runtime))
         assert.equal(2, runtime:describe().down)
@@ -264,6 +252,9 @@ describe("peers", function()
     it("are ejected by tries that nginx repeats", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
+        -- runtime:failed reports a failed try before a retry. It takes the peer, the status, $upstream_header_time, and the request's mark,
+        -- and returns the new mark. A header time of "- : " means that no response has arrived. The mark is the nginx variable
+        -- $headgate_peer. It says where the request is counted as in flight, and "" means nowhere.
         for _ = 1, 3 do
             assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
             runtime:failed("b:1", 503, "0.010 : ", "") -- b:1 has responded, so this does not count towards an ejection.
@@ -271,8 +262,8 @@ describe("peers", function()
         assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
     end)
 
-    -- The first try fails, and its retry is refused. The end of that request must not count as a second failure, so it takes two more
-    -- failures to eject the peer.
+    -- The first try fails, and its retry is refused, which sets $headgate_peer to "-". The end of that request must not count as a second
+    -- failure, so it takes two more failures to eject the peer.
     it("count a refused retry once", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
@@ -289,6 +280,7 @@ describe("peers", function()
     it("are ejected in only one worker when the shared dict is full", function()
         local worker, other = new_worker(), new_worker()
         local runtime, other_runtime = worker:runtime("u", FOUR_PEERS), other:runtime("u", FOUR_PEERS)
+        -- Two failures are stored while the dict still has room. The third failure ejects the peer, but that cannot be shared.
         worker.ejections:record_failure("u|a:1")
         worker.ejections:record_failure("u|a:1")
         proxy.dict.full = true
@@ -374,6 +366,7 @@ describe("peers", function()
         it("are counted over all workers, and a dead worker's are not", function()
             local worker1, worker2 = new_worker(), new_worker()
             local runtime, other_runtime = worker1:runtime("u", LEAST_CONN), worker2:runtime("u", LEAST_CONN)
+            -- runtime:enter counts a request to a peer as in flight. worker.load returns the peer's count over all workers.
             assert.is_true(runtime:enter(runtime.ready[1]))
             assert.is_true(other_runtime:enter(other_runtime.ready[1]))
             assert.is_true(other_runtime:enter(other_runtime.ready[2]))
@@ -390,6 +383,7 @@ describe("peers", function()
             local runtime = worker:runtime("u", LEAST_CONN)
             local a, b = runtime.ready[1], runtime.ready[2]
             runtime:enter(a)
+            -- The request's mark, $headgate_peer, names the peer for which the request is counted. After the failed try, the mark is empty.
             assert.equal("a:1", runtime:mark(a, ""))
             assert.equal("", runtime:failed("a:1", 502, "- : ", "a:1"))
             assert.equal(0, worker.load(a))
@@ -409,6 +403,7 @@ describe("peers", function()
             local runtime = worker:runtime("u", LEAST_CONN)
             local a = runtime.ready[1]
             runtime:enter(a)
+            -- Remove the peer a:1, add it again, and remove it again. Its request must stay counted until it ends.
             worker:runtime("u", { peers = { "b:1" }, algorithm = "least_conn" })
             assert.equal(1, worker.load(a))
             assert.equal(a, worker:runtime("u", LEAST_CONN).ready[1])
@@ -417,7 +412,7 @@ describe("peers", function()
             worker:finished("u", 200, reader({ headgate_peer = "a:1" }))
             assert.equal(0, a.own_in_flight)
             assert.is_nil(runtime.peer_index["a:1"])
-            assert.is_false(runtime.examines_all_requests)
+            assert.is_false(runtime.examines_all_requests) -- the log phase has nothing left to count
         end)
 
         it("are counted locally if the worker has no shared counter", function()
@@ -438,7 +433,7 @@ describe("peers", function()
             assert.is_false(runtime:enter(runtime.ready[1]))
             assert.same({ "b:1" }, unblocked(runtime))
             assert.equal(2, worker1.load(runtime.ready[1]))
-            -- It ends in the other worker.
+            -- One of the two requests ends, in the other worker.
             other_runtime:leave(other_runtime.ready[1])
             runtime:sync_health()
             assert.same({ "a:1", "b:1" }, unblocked(runtime))
@@ -446,7 +441,7 @@ describe("peers", function()
     end)
 
     describe("with limits", function()
-        -- Returns true, or false and the seconds for Retry-After.
+        -- Try to start a request. Return true, or false and the seconds for Retry-After.
         local function admit(runtime) return runtime.admission:enter() end
 
         it("admit no more than limits.requests, over all workers", function()
@@ -457,6 +452,7 @@ describe("peers", function()
             assert.is_true(admit(other_runtime))
             assert.same({ false, 1 }, { admit(runtime) })
             assert.equal(1, runtime.counts.broken) -- requests rejected by the limit
+            -- One request ends. $headgate_peer is "+" for a request that is counted against the upstream's limit.
             worker2:finished("u", 200, reader({ headgate_peer = "+" }))
             assert.is_true(admit(runtime))
         end)
@@ -473,8 +469,9 @@ describe("peers", function()
             proxy.on_wait = function()
                 assert.equal(1, runtime:describe().queued)
                 assert.equal(1, other:runtime("u", WITH_QUEUE):describe().queued)
-                -- The queue is full: nobody else waits.
+                -- The queue is full, so a further request is rejected at once.
                 assert.same({ false, 1 }, { admit(runtime) })
+                -- One of the running requests ends, which makes room for the waiting request.
                 worker:finished("u", 200, reader({ headgate_peer = "+" }))
             end
             local before = clock.at
@@ -529,7 +526,7 @@ describe("peers", function()
             local runtime = worker:runtime("u", WITH_QUEUE)
             admit(runtime)
             worker:runtime("u", { peers = { "a:1" } })
-            assert.is_true(runtime.examines_all_requests)
+            assert.is_true(runtime.examines_all_requests) -- the log phase must still count the end of the open request
             worker:finished("u", 200, reader({ headgate_peer = "+" }))
             assert.equal(0, runtime.admission.running)
             assert.is_false(runtime.examines_all_requests)
@@ -567,6 +564,7 @@ describe("peers", function()
         worker:finished("u", 504, failed_at("c:1"))
         worker:finished("u", 503, response_from("d:1"))
         runtime:failed("b:1", 502, "- : ", "")
+        -- Each entry has the peer, its response time in seconds, and whether the try has failed.
         assert.same({
             { "a:1", 0.25, false }, { "b:1", 0.04, false }, { "c:1", 0.001, true },
             { "d:1", 0.001, true }, { "b:1", 0, true },
@@ -577,6 +575,7 @@ describe("peers", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", { peers = { "a:1" }, algorithm = "least_conn" })
         runtime:enter(runtime.ready[1])
+        -- sweep is the periodic cleanup. Its arguments are a function that tells whether an upstream still exists, and a yield function.
         local function gone() return false end
         worker:sweep(gone, function() end)
         assert.equal(runtime, worker.runtimes.u)
@@ -591,7 +590,7 @@ describe("peers", function()
         local counter = runtime.ready[1].counter
         runtime:enter(runtime.ready[1])
         for _ = 1, 30 do
-            clock.at = clock.at + 61
+            clock.at = clock.at + 61 -- a sweep renews the shared state only once a minute
             worker:sweep(nil, function() end)
         end
         assert.equal(counter, runtime.ready[1].counter)
@@ -600,6 +599,7 @@ describe("peers", function()
 
     it("earn retry budget from the requests before the first retry", function()
         local runtime = new_worker():runtime("u", FOUR_PEERS)
+        -- began() counts a request, and retry() asks the budget for one retry.
         for _ = 1, 1000 do
             clock.at = clock.at + 0.001
             assert.is_true(runtime:began())
@@ -629,6 +629,7 @@ describe("peers", function()
         local worker1 = new_worker()
         local runtime = worker1:runtime("u", FOUR_PEERS)
         runtime:began()
+        -- A sweep tells the other workers which upstreams were used, but only once a minute.
         clock.at = clock.at + 61
         worker1:sweep()
         assert.same({ "u" }, used_upstreams(new_worker()))
@@ -661,6 +662,7 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         worker2:sweep(nil, function() end)
+        -- The first ejection has ended by now, so eject another peer of u.
         worker1:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             worker1:finished("u", 502, failed_at("b:1"))
@@ -678,6 +680,7 @@ describe("peers", function()
         ["one in panic mode"] = { pushed = FOUR_PEERS, ejected = { "a:1", "b:1", "c:1" } },
     }) do
         it("describe " .. name .. " without loading it", function()
+            -- The worker `scraped` serves a request for the metrics, and has never loaded the upstream.
             local serving, scraped = new_worker(), new_worker()
             local runtime = serving:runtime("u", case.pushed)
             for _, address in ipairs(case.ejected or {}) do

@@ -19,8 +19,9 @@ import (
 	"headgate/internal/retry"
 )
 
-// The log stores "pushes": lists of records that update nginx's state. The next five helpers build records.
-// A body is an object that is stored under its hash, a pointer is a name for a hash, and a commit sets the push's revision number.
+// The log stores "pushes": lists of records that update nginx's state. The next five helpers build records. A body is an object that is
+// stored under its hash, a pointer is a name for a hash, and a commit sets the push's revision number.
+
 func addBody(hash, data string) luastate.Record {
 	return luastate.Record{Op: luastate.OpBody, Key: hash, Value: []byte(data)}
 }
@@ -66,9 +67,8 @@ func stateOf(t testing.TB, l *Log) logState {
 	return v
 }
 
-// openForTest opens a log, and closes it when the test ends. Recovery reports the revision that was restored, and how many damaged
-// bytes were cut off the file's end. The log's Condition method returns its current write error, or nil. Its maintain method runs the
-// background task that is due, such as a compaction or a rewrite of the file.
+// openForTest opens a log, and closes it when the test ends. Recovery reports the revision that was restored, and how many damaged bytes
+// were cut off the file's end.
 func openForTest(t testing.TB, path string) (*Log, Recovery) {
 	t.Helper()
 	l, recovery := Open(Config{Path: path})
@@ -156,6 +156,7 @@ func TestCutAtEveryByte(t *testing.T) {
 			t.Fatal(err)
 		}
 		truncated, recovery := Open(Config{Path: cutPath})
+		// Condition returns the log's current write error, or nil.
 		if truncated.Condition() != nil || recovery.FormatErr != nil {
 			t.Fatalf("cut at %d: condition %v, refused %v", n, truncated.Condition(), recovery.FormatErr)
 		}
@@ -169,6 +170,7 @@ func TestCutAtEveryByte(t *testing.T) {
 			t.Fatalf("cut at %d gives a state that never existed: %+v", n, got)
 		}
 		lastStateIndex = i
+		// Append a push to the recovered log. It must still be there after the log is opened again.
 		next := []luastate.Record{addBody("h9", "nine"), setPointer("host/new", "h9"), commit(99)}
 		if err := truncated.Append(99, next); err != nil {
 			t.Fatal(err)
@@ -229,7 +231,7 @@ func TestFlipEveryByte(t *testing.T) {
 // A log file must start with the magic string and a record that holds the supported schema version. Open must rename any other file
 // to state.log.refused, and start an empty log.
 func TestIncompatibleFilesAreMovedAside(t *testing.T) {
-	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix and two size hints.
+	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix for the output, and two size hints.
 	otherSchema := newWriter("", 1, 0, 0)
 	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")})
 	noSchema := newWriter("", 1, 0, 0)
@@ -248,7 +250,7 @@ func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 			}
 			l, recovery := openForTest(t, path)
 			if recovery.FormatErr == nil || !strings.Contains(recovery.FormatErr.Error(), tc.want) {
-				t.Errorf("refused: %v", recovery.FormatErr)
+				t.Errorf("the format error is %v, which lacks the expected text", recovery.FormatErr)
 			}
 			if b, err := os.ReadFile(path + ".refused"); err != nil || string(b) != tc.file {
 				t.Errorf("moved aside: %q, %v", b, err)
@@ -279,9 +281,9 @@ func TestCompaction(t *testing.T) {
 	if l.nextTask() != dueCompaction {
 		t.Fatal("no compaction due")
 	}
-	l.maintain()
+	l.maintain() // runs the background task that is due
 	if l.size > 1000 {
-		t.Errorf("%d bytes after the compaction", l.size)
+		t.Errorf("the file has %d bytes after the compaction, want at most 1000", l.size)
 	}
 	if d := cmp.Diff(before, stateOf(t, l)); d != "" {
 		t.Error(d)
@@ -296,7 +298,7 @@ func TestCompaction(t *testing.T) {
 	}
 	reopened, recovery := openForTest(t, path)
 	if recovery.CutBytes != 0 || recovery.Revision != 501 {
-		t.Errorf("recovery %+v", recovery)
+		t.Errorf("got the recovery %+v, want revision 501 and no damage", recovery)
 	}
 	if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 		t.Error(d)
@@ -399,8 +401,8 @@ func TestBrokenDisk(t *testing.T) {
 	})
 }
 
-// If the file cannot be created, the log works in memory. It must not try to write the file before the first push, because that could
-// overwrite a valid file that was only unreadable.
+// If the file cannot be created, the log works in memory. It must not try to write the file before the first push, because it could
+// otherwise overwrite a valid file that was only unreadable.
 func TestFolderMissing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	path := filepath.Join(dir, "state.log")
@@ -412,12 +414,12 @@ func TestFolderMissing(t *testing.T) {
 		t.Error("something is due before the first push")
 	}
 	if err := l.Append(1, samplePushes()[0]); err == nil {
-		t.Error("no error")
+		t.Error("Append reports no error, although the file cannot be written")
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	l.maintain()
+	l.maintain() // runs the background task that is due, which writes the file
 	if err := l.Condition(); err != nil {
 		t.Error(err)
 	}
@@ -430,17 +432,17 @@ func TestSecondProcessIsKeptOut(t *testing.T) {
 	appendAll(t, first, samplePushes()[:2])
 	second, recovery := openForTest(t, path)
 	if recovery.Revision != 2 {
-		t.Errorf("recovery %+v", recovery)
+		t.Errorf("got the recovery %+v, want revision 2", recovery)
 	}
 	if !errors.Is(second.Condition(), ErrLocked) {
-		t.Fatalf("condition %v", second.Condition())
+		t.Fatalf("the condition is %v, want ErrLocked", second.Condition())
 	}
 	if err := second.Append(8, []luastate.Record{commit(8)}); !errors.Is(err, ErrLocked) {
-		t.Errorf("append: %v", err)
+		t.Errorf("Append returns %v, want ErrLocked", err)
 	}
-	second.maintain()
+	second.maintain() // tries to take over the file
 	if !errors.Is(second.Condition(), ErrLocked) {
-		t.Fatalf("condition %v", second.Condition())
+		t.Fatalf("the condition is %v, want ErrLocked", second.Condition())
 	}
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
@@ -499,13 +501,13 @@ func TestLargePushIsSeveralBatches(t *testing.T) {
 	if err := reopened.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// Without its last batch the push is invalid.
+	// Cut off one byte, which damages the last batch. Nothing of the push may be restored then.
 	if err := os.Truncate(path, size-1); err != nil {
 		t.Fatal(err)
 	}
 	reopened, recovery := openForTest(t, path)
 	if reopened.Revision() != 0 || recovery.CutBytes == 0 {
-		t.Errorf("revision %d, recovery %+v", reopened.Revision(), recovery)
+		t.Errorf("got revision %d and the recovery %+v, want revision 0 and some bytes cut off", reopened.Revision(), recovery)
 	}
 }
 
@@ -590,9 +592,10 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if replayed.validBytes > replayed.fileSize { // end is the offset after the last complete push
-			t.Fatalf("end %d of %d", replayed.validBytes, replayed.fileSize)
+		if replayed.validBytes > replayed.fileSize { // validBytes is the offset after the last complete push
+			t.Fatalf("%d valid bytes in a file of %d bytes", replayed.validBytes, replayed.fileSize)
 		}
+		// Every body that a pointer refers to, and that the log has, must be readable.
 		for name, hash := range replayed.pointers {
 			if strings.HasPrefix(name, "host/") && hash == "" {
 				continue

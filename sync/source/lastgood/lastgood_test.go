@@ -34,16 +34,15 @@ func ingress(name string) *snapshot.Ingress {
 	}
 }
 
-// save queues the values in order in a new Store, and flushes it: with a cancelled context, Run only writes the last queued value.
-// The second argument of New is an optional logger.
+// save queues the values in order in a new Store, and lets the Store write its file. Only the last value is written.
 func save(t *testing.T, path string, values ...compose.PersistentState) {
 	t.Helper()
-	store := New(path, nil)
+	store := New(path, nil) // without a logger
 	for _, kept := range values {
 		store.Keep(kept)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
+	cancel() // With a cancelled context, Run writes the pending value and returns.
 	if err := store.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +65,7 @@ func sampleVersions() compose.PersistentState {
 func TestVersionsSurviveARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
 	if got := New(path, nil).Load(); !got.Equal(compose.PersistentState{}) {
-		t.Errorf("without a file: %v", got)
+		t.Errorf("without a file, Load returns %v, want an empty state", got)
 	}
 	want := sampleVersions()
 	outdated := compose.PersistentState{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}
@@ -79,7 +78,7 @@ func TestVersionsSurviveARestart(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o007 != 0 {
 		t.Errorf("the file must not be accessible to other users: mode %v, %v", info.Mode(), err)
 	}
-	// The private key "k" would be printed as 0x6b or 107.
+	// Printing a stored Secret must not reveal its private key. The key "k" would appear as 0x6b or 107.
 	text := fmt.Sprintf("%v %+v %#v", want.BackendSecrets[0], *want.BackendSecrets[0], *want.BackendSecrets[0])
 	if strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
 		t.Errorf("a key is printed: %s", text)
@@ -112,6 +111,7 @@ func TestDamagedFileLoadsAsEmpty(t *testing.T) {
 	}
 }
 
+// The daemon calls Load, which renames a damaged file to last-good.json.refused. Read must only report the error.
 func TestLoadRenamesDamagedFileButReadDoesNot(t *testing.T) {
 	for _, text := range []string{"", "{", `[{"Name": "x"}]`} {
 		path := filepath.Join(t.TempDir(), "last-good.json")

@@ -8,8 +8,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A companion is a NodePort copy of a Service that headgate creates, and may remove again, by itself. It must not add to the counts by
-// which the loss guard detects a mass deletion.
+// A companion is a NodePort copy of a Service. headgate itself creates companions, and may remove them again. So the loss guard must leave
+// them out of the counts by which it detects a mass deletion.
 func TestCompanionsAreNotCounted(t *testing.T) {
 	web := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}}
 	companion := snapshot.Meta{Key: snapshot.CompanionKey(web.Key)}

@@ -15,9 +15,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// A Filter sits between a cluster and the gateway. If most objects vanish while the connection to the cluster has faults, it distrusts
-// the deletion and keeps serving ("holds") them. A fault counts as recent for the duration faultWindow. Sizes are counts of routes,
-// endpoints and other objects.
+// These tests cover the Filter of the loss guard. If most objects vanish while the connection to the cluster has faults, the Filter keeps
+// serving those objects. This is called a "hold". A fault counts as recent for 30 s (faultWindow).
 
 // fakeCluster builds snapshots as a real source does: unchanged objects keep their pointers.
 type fakeCluster struct {
@@ -103,6 +102,7 @@ type scenario struct {
 // newScenario returns a healthy cluster whose apps have been served for a minute, by a filter with the default limits.
 func newScenario(t *testing.T, apps int) *scenario {
 	t.Helper()
+	// Sizes holds counts of routes, endpoints and other objects. The empty value means that no counts are known from before a restart.
 	s := &scenario{t: t, fakeCluster: newCluster(apps), filter: NewFilter(Limits{}, Sizes{}), now: time.Unix(10_000, 0)}
 	s.health = SourceHealth{Healthy: true, LastListingStart: s.now}
 	s.pass()
@@ -111,6 +111,7 @@ func newScenario(t *testing.T, apps int) *scenario {
 	return s
 }
 
+// pass sends the cluster's current snapshot through the filter, and returns the snapshot that would be served.
 func (s *scenario) pass() *snapshot.Snapshot { return s.filter.Pass(s.now, s.snapshot(), s.health) }
 func (s *scenario) advance(d time.Duration)  { s.now = s.now.Add(d) }
 func (s *scenario) injectFault() {
@@ -179,7 +180,7 @@ func TestLosses(t *testing.T) {
 		})
 	}
 	t.Run("fewer than the minimum", func(t *testing.T) {
-		s := newScenario(t, 4) // eight endpoints
+		s := newScenario(t, 4) // Even the largest count, eight endpoints, is below the minimum of 10.
 		s.injectFault()
 		s.removeApps(0, 4)
 		s.expectServed(0, 0)
@@ -210,7 +211,7 @@ func TestLosses(t *testing.T) {
 		}
 		// At most six endpoints are lost within any 5 s, which is below the minimum.
 		if got := len(s.pass().Ingresses); got != 0 {
-			t.Errorf("%d are served", got)
+			t.Errorf("%d Ingresses are served, want none", got)
 		}
 	})
 	// The fault is reported only after the deletion. The objects must then return to service.
@@ -241,7 +242,7 @@ func TestLosses(t *testing.T) {
 		s.injectFault()
 		clear(s.services)
 		if got := len(s.pass().Services); got != 40 {
-			t.Errorf("%d services", got)
+			t.Errorf("%d Services are served, want all 40", got)
 		}
 	})
 	t.Run("a rollout is no loss", func(t *testing.T) {
@@ -266,15 +267,17 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.addApp(50)
 	s.setEndpoints(35, 5)
 	s.expectServed(41, 85) // one more app with two endpoints, and three more endpoints in app 35
-	s.addApp(3)            // one comes back
+	s.addApp(3)            // App 3 returns to the cluster. It was being held, so the served counts do not change.
 	s.expectServed(41, 85)
-	const wantHeld = 40 - 12 // the source now has 10 old apps, app 50 and app 3
+	// Held reports by how much each count has dropped. The cluster had 40 apps, and has 12: the apps 30 to 39, app 50 and app 3.
+	const wantHeld = 40 - 12
 	if got := s.filter.Report().Held().Routes; got != wantHeld {
 		t.Errorf("%d routes are held, want %d", got, wantHeld)
 	}
 	s.removeApps(36, 40) // The fault is still recent, so these deletions are held too.
 	s.expectServed(41, 85)
 	s.advance(time.Hour)
+	// A full listing of the cluster, long after the fault, confirms the deletions.
 	s.health.LastListingStart = s.now.Add(-time.Minute)
 	s.expectServed(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
@@ -298,8 +301,8 @@ func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	}
 }
 
-// A "reading" is a full listing of the cluster, which the test simulates by setting health.LastListingStart. "In good order" means without
-// a recent fault.
+// In the names of the subtests, a "reading" is a full listing of the cluster, and "in good order" means that there was no recent fault. The
+// test simulates a listing by setting health.LastListingStart.
 func TestHowAHoldEnds(t *testing.T) {
 	startHold := func(t *testing.T, deletedApps int) *scenario {
 		s := newScenario(t, 40)
@@ -401,6 +404,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s := start(t, 0)
 		expectWithheld(t, s)
 		s.advance(9 * time.Minute)
+		// As long as the cluster is empty, not even a new listing ends the hold. Only the timeout of 10 minutes does.
 		s.health.LastListingStart = s.now.Add(-time.Minute)
 		expectWithheld(t, s)
 		s.advance(time.Minute)
@@ -431,7 +435,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s.health.IsRemote = false
 		s.expectServed(1, 2)
 	})
-	// A local folder is doubted too if it reports a fault.
+	// The administrator's local folder is doubted too, if the folder is empty and the source reports a fault.
 	t.Run("and his empty folder is not", func(t *testing.T) {
 		s := start(t, 0)
 		s.health.IsRemote = false
@@ -478,12 +482,12 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 			case 7:
 				filter.Accept()
 			}
-			s := c.snapshot()
-			for _, i := range s.Ingresses {
-				lastSeen[i] = now
+			input := c.snapshot()
+			for _, ingress := range input.Ingresses {
+				lastSeen[ingress] = now
 			}
-			out := filter.Pass(now, s, health)
-			if got, want := filter.sourceSizes, new(counter).measure(s); got != want {
+			out := filter.Pass(now, input, health)
+			if got, want := filter.sourceSizes, new(counter).measure(input); got != want {
 				r.Fatalf("counted %s, from scratch %s", got, want)
 			}
 			if got, want := filter.servedSizes, new(counter).measure(out); got != want {
@@ -493,7 +497,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 			for o := range out.EndpointSlices.All() {
 				served[o.Key] = o
 			}
-			for o := range s.EndpointSlices.All() {
+			for o := range input.EndpointSlices.All() {
 				got := served[o.Key]
 				if got == nil {
 					r.Fatalf("%s is not served", o.Key)
@@ -502,16 +506,16 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 					r.Fatalf("%s is served in an old version that has no additional endpoints: %v", o.Key, got)
 				}
 			}
-			for _, i := range out.Ingresses {
-				// Allow for one step of up to 20 s, and for deletions in the window before the hold began.
-				if gone := now.Sub(lastSeen[i]); gone > time.Minute+20*time.Second+filter.limits.Window {
-					r.Fatalf("%s is served %s after it was gone", i.Key, gone)
+			for _, ingress := range out.Ingresses {
+				// The hold lasts a minute. Add one step of up to 20 s, and the window before the hold in which deletions are added up.
+				if gone := now.Sub(lastSeen[ingress]); gone > time.Minute+20*time.Second+filter.limits.Window {
+					r.Fatalf("%s is served %s after it was gone", ingress.Key, gone)
 				}
 			}
-			if !filter.Holding() && out != s {
+			if !filter.Holding() && out != input {
 				r.Fatal("nothing is held, and yet something else is served")
 			}
-			if again := filter.Pass(now, s, health); again != out {
+			if again := filter.Pass(now, input, health); again != out {
 				r.Fatal("passing the same snapshot again gives a different result")
 			}
 		}
@@ -546,6 +550,7 @@ func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
 	now := time.Unix(10_000, 0)
 	withoutClass := complete
 	withoutClass.GatewayClasses = nil
+	// The table maps headgate's own controller name to the number of classes that must still be served.
 	for controller, want := range map[string]int{"example.org/ours": 1, "example.org/other": 0} {
 		f := NewFilter(Limits{Controllers: []string{controller}}, Sizes{})
 		f.Pass(now, &complete, SourceHealth{Healthy: true})

@@ -131,7 +131,7 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 	var logged bytes.Buffer
 	withGuard(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(guard *Guard, source *fakeSource, c *fakeCluster) {
 		if got := servedRoutes(t, guard); got != 40 {
-			t.Fatalf("%d routes", got)
+			t.Fatalf("%d routes are served, want 40", got)
 		}
 		advanceClock(time.Hour)
 		c.removeApps(0, 30)
@@ -149,7 +149,7 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 			t.Error("the guard relists before the connection is stable")
 		}
 		if got := guard.Condition().Age; got < 20*time.Second || got > 21*time.Second {
-			t.Errorf("age %s", got)
+			t.Errorf("the served state has the age %s, want about 20 s", got)
 		}
 		advanceClock(15 * time.Second)
 		if source.relists != 1 {
@@ -172,16 +172,18 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 	}
 }
 
+// The objects vanish while the connection seems healthy, so the guard passes the deletion on. When a fault shows right afterwards, the
+// guard must serve the objects again.
 func TestFaultReportedAfterTheLossStartsAHold(t *testing.T) {
 	withGuard(t, Config{}, func(guard *Guard, source *fakeSource, c *fakeCluster) {
-		servedRoutes(t, guard)
+		servedRoutes(t, guard) // makes the guard read the first snapshot
 		advanceClock(time.Hour)
 		c.removeApps(0, 40)
 		source.edit(func() { source.snap = c.snapshot() })
 		if got := servedRoutes(t, guard); got != 0 {
 			t.Fatalf("%d routes are held although the connection is healthy", got)
 		}
-		takeSignal(guard)
+		takeSignal(guard) // discards the signal for the deletion
 		// The source does not signal this fault, so the guard must notice it by polling.
 		source.mu.Lock()
 		source.health.Healthy = false
@@ -203,9 +205,10 @@ func TestAcceptReleasesHeldObjects(t *testing.T) {
 			source.health.Healthy = false
 		})
 		if got := servedRoutes(t, guard); got != 40 {
-			t.Fatalf("%d routes", got)
+			t.Fatalf("%d routes are served, want all 40 to be held", got)
 		}
 		takeSignal(guard)
+		// Accept returns the hold that it has ended, with the counts before and after the loss.
 		if got := guard.Accept(); got.Before.Routes != 40 || got.Now.Routes != 0 {
 			t.Errorf("accepted %+v", got)
 		}
@@ -216,7 +219,8 @@ func TestAcceptReleasesHeldObjects(t *testing.T) {
 	})
 }
 
-// The first run saves its counts. A later run that starts with an empty snapshot of the same source must withhold it for ten minutes.
+// The first run saves its counts in a file. If a later run starts with an empty snapshot of the same source, it must withhold that snapshot
+// for ten minutes. Config.Identity tells the sources apart; the test has the sources "a" and "b".
 func TestGuardRemembersOverARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lossguard.json")
 	run := func(identity string, test func(guard *Guard, source *fakeSource, c *fakeCluster)) {
@@ -238,7 +242,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	run("b", func(guard *Guard, source *fakeSource, _ *fakeCluster) { // The saved counts do not apply to another source.
 		emptyWithFault(source)
 		if got := servedRoutes(t, guard); got != 0 {
-			t.Errorf("%d routes", got)
+			t.Errorf("%d routes are served, want the empty snapshot to be passed on", got)
 		}
 	})
 	// Restore the counts that the first run saved for the source "a".
@@ -255,11 +259,11 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 		}
 		advanceClock(5 * time.Minute)
 		if got := servedRoutes(t, guard); got != noSnapshot {
-			t.Fatalf("%d routes", got)
+			t.Fatalf("%d routes are served after 5 minutes, want the snapshot to be still withheld", got)
 		}
 		advanceClock(6 * time.Minute)
 		if got := servedRoutes(t, guard); got != 0 {
-			t.Errorf("%d routes", got)
+			t.Errorf("%d routes are served after 11 minutes, want the empty snapshot to be passed on", got)
 		}
 	})
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
@@ -268,7 +272,7 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 	run("a", func(guard *Guard, source *fakeSource, _ *fakeCluster) { // A damaged file is ignored.
 		emptyWithFault(source)
 		if got := servedRoutes(t, guard); got != 0 {
-			t.Errorf("%d routes", got)
+			t.Errorf("%d routes are served, want the empty snapshot to be passed on", got)
 		}
 	})
 }
@@ -313,7 +317,7 @@ func TestNothingIsCompleteBeforeTheSourceIs(t *testing.T) {
 	withGuard(t, Config{}, func(guard *Guard, source *fakeSource, _ *fakeCluster) {
 		source.edit(func() { source.complete = false })
 		if got := servedRoutes(t, guard); got != noSnapshot {
-			t.Errorf("%d routes", got)
+			t.Errorf("%d routes are served, want no snapshot", got)
 		}
 	})
 }
@@ -344,6 +348,7 @@ func TestSetLimitsTakesEffect(t *testing.T) {
 	})
 }
 
+// When the kubeconfig changes to another cluster, the guard must drop the objects that it holds for the old cluster.
 func TestObjectsOfAnotherClusterAreNeverHeld(t *testing.T) {
 	config := Config{IdentityOf: func(s *snapshot.Snapshot) string { return s.Kubeconfig }}
 	withGuard(t, config, func(guard *Guard, source *fakeSource, _ *fakeCluster) {

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// After a mass deletion during a connection fault, the filter holds (keeps serving) the deleted objects. Losing only the Nodes must
-// not start such a hold. But a hold must include the Nodes, because the held endpoints are reached through them.
+// After a mass deletion during a connection fault, the filter holds (keeps serving) the deleted objects. Nodes are an optional kind: losing
+// only the Nodes must not start such a hold. But a hold must include the Nodes, because the held endpoints are reached through them.
 func TestOptionalKindsAreHeldWithTheRestButCauseNoHold(t *testing.T) {
 	s := newScenario(t, 40) // 40 Ingresses with their Services and endpoints, but no Nodes
 	withNodes := s.snapshot()

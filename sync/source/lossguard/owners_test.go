@@ -9,8 +9,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// snapshotWithOnePod returns a snapshot with a single endpoint. It is ready only for the Service "web", so that replacing that Service
-// with another counts as losing all endpoints.
+// snapshotWithOnePod returns a snapshot with a single endpoint. The endpoint is ready only if the Service is named "web". The filter counts
+// only usable endpoints, so replacing "web" with another Service counts as losing all endpoints.
 func snapshotWithOnePod(namespace, service, pod, address string) *snapshot.Snapshot {
 	key := snapshot.Key{Namespace: namespace, Name: service}
 	addrPort := netip.MustParseAddrPort(address)
@@ -25,7 +25,7 @@ func snapshotWithOnePod(namespace, service, pod, address string) *snapshot.Snaps
 func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
 	shop := snapshotWithOnePod("shop", "web", "web-0", "10.244.1.2:8080")
 	for name, c := range map[string]struct {
-		listing  *snapshot.Snapshot
+		listing  *snapshot.Snapshot // what the cluster lists after shop/web has vanished
 		wantHeld int
 	}{
 		"a pod of another namespace":      {listing: snapshotWithOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), wantHeld: 0},
@@ -38,7 +38,7 @@ func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
 		filter := NewFilter(Limits{Minimum: 1}, Sizes{})
 		// Pass takes the snapshot that the cluster lists, and returns the snapshot to serve.
 		filter.Pass(now, shop, SourceHealth{Healthy: true})
-		// In the second step the other pod disappears too, which must not change the result.
+		// The second listing is empty. That the other pod disappears too must not change the result.
 		for step, listing := range []*snapshot.Snapshot{c.listing, {}} {
 			served := filter.Pass(now, listing, SourceHealth{Healthy: false})
 			slice := served.EndpointSlices.Find(snapshot.Key{Namespace: "shop", Name: "web"}.SortKey())

@@ -2,15 +2,12 @@ package lossguard
 
 import "testing"
 
-// headgate serves the Ingress class in its configuration even if no IngressClass object exists. So the loss guard must count those
-// Ingresses, and keep serving them if they all vanish during a connection fault.
-//
-// The loss guard is a filter between the cluster and the gateway, which holds on to objects when many disappear suspiciously.
-// s.pass sends the simulated cluster's objects through that filter, and returns the objects that are served.
+// headgate serves the Ingress class in its configuration even if no IngressClass object exists. So the loss guard must count the Ingresses
+// of that class, and keep serving them if they all vanish during a connection fault.
 func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
 	s := newScenario(t, 40) // 40 Ingresses of the class "ours"
-	clear(s.classes)
-	s.pass()
+	clear(s.classes)        // deletes the IngressClass object
+	s.pass()                // sends the cluster's objects through the loss guard's filter, and returns the objects that are served
 	for _, step := range []struct {
 		class  string
 		routes int

@@ -9,11 +9,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// The supervisor gives the stream process, headgate's TCP and TLS proxy, a table of streams and certificates. Apply sets that table,
-// syncOnce saves it to Config.File, and New loads it from there.
+// The Supervisor gives the stream process a table of streams and certificates. Apply sets that table, syncOnce saves it to Config.File, and
+// New loads it from there.
 //
-// Each round of the loop simulates one run of the daemon. In the first run the certificate is valid. In the second its Secret is
-// broken (Keep), so the key must come from the stored table. The certificate shop/web, which no stream uses, must not be stored.
+// Each round of the loop simulates one run of the daemon. In the first run, the certificate shop/db is valid. In the second run, its Secret
+// is broken, so the model has no key and sets Keep instead. The key must then come from the stored table. The certificate shop/web, which
+// no stream uses, must not be stored.
 func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
 	dir := t.TempDir()
 	config := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}

@@ -21,14 +21,14 @@ import (
 	"headgate/vip/speaker"
 )
 
-// host holds the raw facts from which the daemon derives its conditions. A condition is a named health problem of a gateway host, such
-// as DiskFull. This file lists a way to cause each condition, and consumers_test.go checks how the conditions are reported.
+// host holds the raw facts from which the daemon derives its conditions. A condition is a named health problem of an edge host, such as
+// DiskFull. This file lists a way to cause each condition, and consumers_test.go checks how the conditions are reported.
 type host struct {
 	admin.Status
-	vip           vipclient.Status   // reported by the process that manages the virtual IP addresses (VIPs)
-	inventory     symptoms.Inventory // the numbers of routes, upstreams and endpoints
-	failingRoutes []traffic.RouteFigures
-	builds        symptoms.BuildTimer
+	vip           vipclient.Status       // reported by the process that manages the virtual IP addresses (VIPs)
+	inventory     symptoms.Inventory     // the numbers of routes, upstreams and endpoints
+	failingRoutes []traffic.RouteFigures // the request statistics of routes with many errors
+	builds        symptoms.BuildTimer    // knows how long the current build has been running
 }
 
 // healthyHost returns the host edge1 without any fault. It is the standby for edge2, which owns the VIP.
@@ -47,12 +47,13 @@ func healthyHost() *host {
 	return h
 }
 
-// worseThanPartner returns a change that makes the host's served state worse than the state of edge2, for example by missing routes.
+// worseThanPartner returns a function that makes the state that the host serves worse than the state of edge2, for example by missing
+// routes.
 func worseThanPartner(fault served.Fault) func(*host) {
 	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
 
-// neverClosed is a stub which reports that the gateway does not reject a route's requests on purpose (fail closed).
+// neverClosed is a stub for the function that tells why a route fails closed. The empty result means that the route does not.
 func neverClosed(traffic.RouteKey) string { return "" }
 
 // status combines the facts as the daemon does. It first records a healthy state one second earlier, so that a drop in the number of
@@ -97,7 +98,8 @@ func sourceCauses() []cause {
 		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
 		{health.PermissionMissing, noFailure, func(h *host) { h.Source.MissingPermissions = []string{"watch services"} }},
 		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
-		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }}, // A saved copy is in use.
+		// StoredAt is set while a saved copy of the home cluster's objects is in use.
+		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
 		}},
@@ -162,6 +164,7 @@ func hostCauses() []cause {
 		{health.RoutesMissing, statusFails, worseThanPartner(served.MissingRoutes)},
 		{health.BehindPartner, statusFails, worseThanPartner(served.MissedChanges)},
 		{health.FilesMissing, statusFails, func(h *host) { h.Group.MissingFiles = []string{"plugin tenant.lua"} }},
+		// Older releases report faults as plain text without a code. Such a fault gets the code Unknown.
 		{health.Unknown, statusFails, func(h *host) {
 			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}
 		}},
@@ -244,7 +247,7 @@ func externalCauses() []cause {
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.HealthChecks.AllDown = []string{"shop/web/80"} }},
 		{health.NoEndpoints, noFailure, func(h *host) { h.inventory.Endpoints = 0 }},
 		{health.MostRoutesLost, noFailure, func(h *host) { h.inventory = symptoms.Inventory{} }},
-		{health.MostEndpointsLost, noFailure, func(h *host) { h.inventory.Endpoints = 5 }},
+		{health.MostEndpointsLost, noFailure, func(h *host) { h.inventory.Endpoints = 5 }}, // of 60
 		{health.PluginTaskFailing, noFailure, func(h *host) {
 			h.Proxy.Workers[0].FailingTasks = map[string]string{"plugin bans": "timeout"}
 		}},

@@ -1,5 +1,5 @@
-// Package conditions tests how a gateway host reports its conditions, which are named health problems such as DiskFull. All consumers
-// of the conditions must agree: `headgate status`, `doctor`, `top`, the dashboard, the metrics, systemd and the health grade.
+// Package conditions tests how an edge host reports its conditions, which are named health problems such as DiskFull. All consumers of the
+// conditions must agree: `headgate status`, `doctor`, `top`, the dashboard, the metrics, systemd and the health grade.
 //
 // The table in causes_test.go simulates each condition in-process. The tests in faults_test.go cause real faults on a running gateway.
 package conditions
@@ -26,7 +26,8 @@ import (
 func TestEveryConditionHasACause(t *testing.T) {
 	for _, kind := range health.Catalog() {
 		hasCause := slices.ContainsFunc(causes(), func(c cause) bool { return c.code == kind.Code })
-		if !hasCause && kind.Code != health.DaemonUnresponsive { // see TestDoctorFailsWhileAProcessHangs_Integration
+		// A daemon cannot report that it hangs. TestDoctorFailsWhileAProcessHangs_Integration covers that condition.
+		if !hasCause && kind.Code != health.DaemonUnresponsive {
 			t.Errorf("add a cause of %s to causes_test.go", kind.Code)
 		}
 	}
@@ -49,6 +50,7 @@ func TestEveryConsumerShowsEveryCondition(t *testing.T) {
 			if len(all) != 1 || all[0].Code != c.code {
 				t.Fatalf("got the conditions %+v", all)
 			}
+			// A condition that makes a command fail degrades the host. Any other condition only needs attention, except on a drained host.
 			want := expectation{Condition: all[0], effect: c.effect, state: health.NeedsAttention}
 			if c.effect != noFailure {
 				want.state = health.Degraded
@@ -99,6 +101,7 @@ func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	var page strings.Builder
 	product.Must(t, text.Status(&page, s))
 	lines := strings.Split(page.String(), "\n")
+	// The page begins with the host's state, then the condition's message, and then its code, severity and remedy.
 	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
 	mustContain(t, lines[1], e.Message)
 	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
@@ -149,6 +152,7 @@ func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 func (e expectation) checkMetrics(t *testing.T, h *host) {
 	families, err := admin.NewMetrics(h.status).Gatherer().Gather()
 	product.Must(t, err)
+	// Write each series in a simplified form, with only the value of its label, as in "headgate_host_state{degraded} 1".
 	var series strings.Builder
 	for _, family := range families {
 		for _, metric := range family.GetMetric() {

@@ -34,7 +34,7 @@ spec:
 func startGateway(t *testing.T, settings string) *product.Gateway {
 	g := product.NewGateway(t, settings)
 	g.Write("class.yaml", product.Class("edge"))
-	g.Write("service.yaml", product.Service{Name: "web"}.At(product.FreeAddress(t)))
+	g.Write("service.yaml", product.Service{Name: "web"}.At(product.FreeAddress(t))) // Nothing listens on the endpoint's address.
 	g.Write("routes.yaml", ingress("shop", ""), ingress("blog", ""))
 	g.Start()
 	g.Settle(t)
@@ -54,7 +54,7 @@ func awaitAttention(t *testing.T, g *product.Gateway, code health.Code, message 
 	s := g.Await(t, string(code), func(s admin.Status) bool { return s.Conditions.Has(code) })
 	output, err := g.Command("status", "--wait=30s").Output()
 	if err != nil || s.Grade.Grade != grade.Current {
-		t.Errorf("status ends with %v, and the grade is %s", err, s.Grade)
+		t.Errorf("`headgate status` ends with %v, and the grade is %s; want success and the best grade", err, s.Grade)
 	}
 	mustContain(t, string(output), "headgate      NEEDS ATTENTION\n", message)
 }
@@ -85,6 +85,7 @@ func TestStatusReportsLostEndpointsAndRoutes(t *testing.T) {
 	awaitOK(t, g)
 }
 
+// A plugin's task is a function that runs in the background. The condition must end once the task works again.
 func TestStatusReportsFailingPluginTask(t *testing.T) {
 	t.Parallel()
 	plugin := filepath.Join(product.PublicDir(t), "bans.lua")
@@ -102,6 +103,7 @@ func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	g := startGateway(t, "")
 	g.SkipErrorLogCheck = true                    // tells the fixture to expect crash messages from nginx
 	oldGeneration := g.Status(t).Proxy.Generation // identifies the loaded nginx.conf
+	// Another number of workers changes nginx.conf, and so causes a reload of nginx.
 	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
 	product.Must(t, g.Command("reload").Run())
 	s := g.Await(t, "only the new workers are left", func(s admin.Status) bool {

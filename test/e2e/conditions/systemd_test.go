@@ -17,17 +17,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The VIP process and the stream process have their own units, but `systemctl status headgate` must show their conditions too.
-// This test is slow because the daemon gives those processes 20 seconds to start.
-//
-// The VIP process manages the virtual IPs, and the stream process proxies TCP and UDP. A condition is a health problem.
-// product.AwaitText waits until the result of a function contains a text.
+// A condition is a health problem. The VIP process and the stream process have their own units, but `systemctl status headgate` must show
+// their conditions too. This test is slow because the daemon gives those processes 20 seconds to start.
 func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp}}")
 	notifications := listenAsSystemd(t, g)
 	_, port, err := net.SplitHostPort(product.FreeAddress(t))
 	product.Must(t, err)
+	// Give the stream process a TCP port to serve: the ConfigMap for tcp-services forwards that port to the Service web.
 	g.Write("class.yaml", product.Class("edge"))
 	g.Write("stream.yaml", product.Service{Name: "web"}.At(product.FreeAddress(t)),
 		fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: tcp}, data: {%q: "default/web:80"}}`, port))
@@ -47,13 +45,13 @@ func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 		Version:    status.Version,
 		Conditions: health.List{health.New(health.VIPWithoutOwner, "the VIP web has no owner")},
 	})
-	product.AwaitText(t, "STATUS=degraded: the VIP web has no owner", latestStatus)
+	product.AwaitText(t, "STATUS=degraded: the VIP web has no owner", latestStatus) // polls until the result contains the text
 
 	// This host has no VIPs in its configuration, so it is healthy without a VIP process.
 	stopVIPProcess()
 	product.AwaitText(t, "STATUS=revision ", latestStatus) // the start of a healthy status line
 
-	freeze(t, status.StreamProcess.PID)
+	freeze(t, status.StreamProcess.PID) // sends SIGSTOP
 	product.AwaitText(t, "STATUS=degraded: the stream process does not answer", latestStatus)
 }
 

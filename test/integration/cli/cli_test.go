@@ -59,6 +59,7 @@ func TestScripts(t *testing.T) {
 			"signal":  signalCommand,
 			"replace": replaceCommand,
 		},
+		// In a script, the prefix [nginx] runs a command only if nginx is installed.
 		Condition: func(cond string) (bool, error) {
 			if cond == "nginx" {
 				_, err := os.Stat(product.Proxy())

@@ -1,5 +1,5 @@
-// Package stream tests headgate's stream process (the relay), a TCP and UDP proxy that runs next to nginx. With the real daemon and
-// nginx, it tests TLS passthrough, and how restarts and upgrades affect open connections.
+// Package stream tests headgate's stream process, a TCP and UDP proxy that runs next to nginx. The code also calls it the relay. With the
+// real daemon and nginx, the package tests TLS passthrough, and how restarts and upgrades affect open connections.
 package stream
 
 import (
@@ -40,8 +40,9 @@ func newGateway(t *testing.T, settings string, env ...string) *gateway {
 	g.Env = append(g.Env, env...)
 	g.installBinary(product.Binary())
 	t.Cleanup(func() {
-		g.t = t           // in case a subtest has replaced it
-		if g.Cmd == nil { // the test has killed the daemon, which is needed to stop nginx and the relay
+		g.t = t // in case a subtest has replaced it
+		// Stopping nginx and the relay needs a running daemon. If the test has killed the daemon, start it again.
+		if g.Cmd == nil {
 			g.Start()
 			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
 		}
@@ -128,8 +129,8 @@ func (g *gateway) newRequester(host, preface string) func() string {
 	}
 }
 
-// startTLSPod starts an HTTPS backend. It responds with "terminated for CLIENT_IP" if nginx has decrypted the request, and with
-// "passed" if TLS was passed through. It accepts only the curve P-256, which forces a HelloRetryRequest in the handshake.
+// startTLSPod starts an HTTPS backend. It responds with "terminated for CLIENT_IP" if nginx has decrypted the request, and with "passed" if
+// TLS was passed through.
 func startTLSPod(t *testing.T) net.Addr {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if client := r.Header.Get("X-Real-IP"); client != "" {
@@ -138,6 +139,7 @@ func startTLSPod(t *testing.T) net.Addr {
 			_, _ = io.WriteString(w, "passed")
 		}
 	}))
+	// Accepting only the curve P-256 forces a HelloRetryRequest, so the handshake takes an extra round trip.
 	s.TLS = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
 	s.StartTLS()

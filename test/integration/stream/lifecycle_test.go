@@ -39,17 +39,15 @@ func (g *gateway) terminatingTLSRoute() string {
 		port(g.HTTPS))
 }
 
-// The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict,
-// upgrades and crashes. The response "passed" means that TLS was passed through to the pod, and the constant terminated is the pod's
-// response if nginx has terminated TLS. newRequester returns a function that sends a request over a new connection and returns the
-// response's text. awaitText calls such a function until it gets the wanted text.
+// The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict, upgrades
+// and crashes.
 func TestStreamProcessLifecycle(t *testing.T) {
 	t.Parallel()
-	pod := startTLSPod(t)
+	pod := startTLSPod(t) // responds with "passed" if TLS was passed through to it
 	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
 	tcp, udp := g.startEchoPods()
-	address := product.FreeAddress(t)
-	get := g.newRequester("app.test", "")
+	address := product.FreeAddress(t)     // where the relay is to listen for TCP and UDP
+	get := g.newRequester("app.test", "") // get sends a request over a new connection, and returns the response's text
 
 	t.Log("a port that is in use affects only its own route")
 	portBlocker, err := net.Listen("tcp", address)
@@ -58,7 +56,7 @@ func TestStreamProcessLifecycle(t *testing.T) {
 		service("tcp", tcp, ""), portsConfigMap("tcp", address, "default/tcp:443"), service("udp", udp, ""),
 		portsConfigMap("udp", address, "default/udp:443"))
 	g.Start()
-	g.awaitText("passed", get)
+	g.awaitText("passed", get) // polls until the result of get contains the text
 	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")
 	product.Must(g.t, portBlocker.Close())
 	g.awaitOutput(`"problems": []`, "status", "-o", "json")
@@ -74,11 +72,12 @@ func TestStreamProcessLifecycle(t *testing.T) {
 	g.awaitText("passed", get)
 
 	t.Log("nginx works without the relay, and the relay works without the daemon")
-	g.Kill()
+	g.Kill() // kills the daemon, so that nothing restarts the relay
 	g.killRelay()
 	g.awaitText("failed", get)
-	g.awaitText(terminated, g.newRequester("web.test", ""))
+	g.awaitText(terminated, g.newRequester("web.test", "")) // the pod's response if nginx has terminated TLS
 	product.Until(g.t, "the relay has stopped", func() bool { return !relay.IsRunning(g.socketDir()) })
+	// Start the relay by hand. It must open its TCP port again, although the daemon is still dead.
 	product.Run(t, g.Command("stream", "run"), t.TempDir())
 	product.Eventually(g.t, func() error {
 		c, err := net.Dial("tcp", address)
@@ -99,12 +98,13 @@ func (g *gateway) killRelay() {
 }
 
 // checkUpgrades installs a broken binary and then a working one. Open connections, new connections and a UDP session must keep working
-// throughout. keepRequesting starts checking one of them in the background, and returns a stop function. So `defer keepRequesting(...)()`
-// starts the check at once, and stops it when checkUpgrades returns.
+// throughout. address is where the relay listens for TCP and UDP.
 func (g *gateway) checkUpgrades(address string) {
 	passthroughConn, err := g.dial("app.test", "")
 	product.Must(g.t, err)
 	defer func() { _ = passthroughConn.Close() }()
+	// keepRequesting repeats a request in the background, and returns a function that stops it. So each of these deferred calls starts its
+	// check right here, and stops it when checkUpgrades returns.
 	defer g.keepRequesting(passthroughConn.get, "passed")()
 	defer g.keepRequesting(g.newRequester("app.test", ""), "passed")()
 	terminatedConn, err := g.dial("ends.test", "")
@@ -117,7 +117,8 @@ func (g *gateway) checkUpgrades(address string) {
 	sourceAddress := session()
 	defer g.keepRequesting(session, sourceAddress)()
 
-	// The test reads this connection only after the upgrade, so the relay has to hand over its buffered bytes.
+	// Send 48 MiB of random bytes to the echo server, but read the echo only after the upgrade. The relay's buffers fill up, so the old relay
+	// has to hand over buffered bytes to the new one.
 	stalled, err := net.Dial("tcp", address)
 	product.Must(g.t, err)
 	defer func() { _ = stalled.Close() }()
@@ -128,10 +129,12 @@ func (g *gateway) checkUpgrades(address string) {
 		_ = stalled.(*net.TCPConn).CloseWrite()
 	}()
 
+	// The broken binary must be rejected, and the old relay must keep running.
 	g.installBinary("/bin/false")
 	g.Write("more.yaml", ingress("more.test", "app", passthrough))
 	g.awaitText("not upgraded", g.relayLog)
 
+	// Install the working binary, and restart the daemon.
 	g.Kill()
 	g.installBinary(product.Binary())
 	g.Start()
@@ -141,7 +144,7 @@ func (g *gateway) checkUpgrades(address string) {
 	g.awaitText("passed", g.newRequester("more.test", ""))
 	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
-		g.t.Errorf("across the upgrade, %d other bytes came back: %v", len(got), err)
+		g.t.Errorf("the %d bytes that came back across the upgrade differ from the bytes sent: %v", len(got), err)
 	}
 }
 

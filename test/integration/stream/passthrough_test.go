@@ -21,18 +21,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// terminated is the test pod's response if nginx has terminated TLS. If TLS was passed through to the pod, the response is "passed".
-// nginx hands passthrough connections to a separate stream process, the relay.
+// terminated is the test pod's response if nginx has terminated TLS for the test's client, which connects from 127.0.0.2. If TLS was passed
+// through to the pod, the response is "passed".
 const terminated = "terminated for 127.0.0.2"
 
-// The test's client connects from 127.0.0.2. newRequester(host, preface) returns a function that sends a request on a new TLS connection,
-// and returns the response, or a text with "failed". preface is sent before the handshake, and is either a PROXY protocol header or "".
-// awaitText(want, read) polls until the result of read contains want.
+// TestPassthrough runs four groups of checks against one gateway. nginx hands passthrough connections to the stream process, which the code
+// calls the relay.
 func TestPassthrough(t *testing.T) {
 	t.Parallel()
 	pod := startTLSPod(t)
 	g := newGateway(t, "", "HEADGATE_LISTENERS_HTTP3=true")
-	echo, _ := g.startEchoPods()
+	echo, _ := g.startEchoPods() // a TCP server that echoes its input
+	// ingress takes the hostname, the Service, and ingress-nginx annotations. Each group of checks adds its own file, case.yaml.
 	g.Write("base.yaml", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
 		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
 	g.Start()
@@ -44,7 +44,7 @@ func TestPassthrough(t *testing.T) {
 		{"bytes", g.testBytesAreUnchanged}, {"QUIC", g.testQUICFallback},
 	} {
 		t.Run(step.name, func(t *testing.T) {
-			g.t = t
+			g.t = t // so that the gateway's helpers report failures to this subtest
 			step.run()
 		})
 	}
@@ -76,9 +76,11 @@ func (g *gateway) keepRequesting(get func() string, wanted ...string) (stop func
 // testTogglingPassthrough turns ssl-passthrough on and off three times. No request may fail, open connections must survive, and only
 // the first use may reload nginx.
 func (g *gateway) testTogglingPassthrough() {
+	// get sends a request on a new TLS connection. It returns the response body, or a text that starts with "failed". The empty argument means
+	// that no PROXY protocol header is sent before the handshake.
 	get := g.newRequester("app.test", "")
 	g.Write("case.yaml", ingress("app.test", "app"))
-	g.awaitText(terminated, get)
+	g.awaitText(terminated, get) // polls until the result of get contains the text
 	g.awaitText(terminated, g.newRequester("web.apps.test", ""))
 	conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf"))
 	inspectsHandshakes := bytes.Contains(conf, []byte("client_hello"))
@@ -89,13 +91,14 @@ func (g *gateway) testTogglingPassthrough() {
 	defer stopOtherHostRequests()
 	stopToggledHostRequests := g.keepRequesting(get, terminated, "passed")
 	defer stopToggledHostRequests()
-	reloads := 0
+	reloads := 0 // the number of reloads that nginx has logged by the end of the first round
 	for round := range 3 {
 		g.Write("case.yaml", ingress("app.test", "app", passthrough))
 		g.awaitText("passed", get)
 		product.Until(g.t, "the two workers from before the reload have exited", func() bool {
 			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
+		// Open a passthrough connection. It must keep working after passthrough is turned off again.
 		open, err := g.dial("app.test", "")
 		product.Must(g.t, err)
 		g.awaitText("passed", open.get)
@@ -105,6 +108,7 @@ func (g *gateway) testTogglingPassthrough() {
 		product.Must(g.t, open.Close())
 		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
 		product.Must(g.t, err)
+		// nginx logs "reconfiguring" at each reload.
 		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
 			reloads = n
 		} else if n != reloads || n == 0 {
@@ -120,9 +124,12 @@ func (g *gateway) testHostnamesAndAccessControl() {
 		ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
 		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"),
 		ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
+	// Each case has a server name and a part of the expected response.
 	for _, c := range []struct{ serverName, want string }{
-		// Pairs of a server name and a part of the expected response.
-		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
+		{"Any.Apps.test", "passed"},
+		{"web.apps.test", terminated}, // An Ingress for the exact name wins over the wildcard.
+		{"a.b.apps.test", "404"},      // The wildcard matches only one label.
+		{"ciphers.test", terminated},
 		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
 	} {
 		g.awaitText(c.want, g.newRequester(c.serverName, ""))
@@ -130,6 +137,7 @@ func (g *gateway) testHostnamesAndAccessControl() {
 	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
 	g.awaitOutput("the gateway cannot see requests", "status")
+	// Passthrough must also work with TLS 1.2.
 	tls12Conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{
 		ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12,
 	})
@@ -162,6 +170,7 @@ func (g *gateway) testBytesAreUnchanged() {
 	g.Write("case.yaml", ingress("raw.test", "echo", passthrough))
 	// The ClientHello is followed by a ChangeCipherSpec record and an application data record.
 	sent := string(clientHello("raw.test")) + "\x14\x03\x03\x00\x01\x01\x17\x03\x03\x00\x05early"
+	// The pod echoes its input. The function returns "equal" if the echo is as expected, and otherwise describes it.
 	g.awaitText("equal", func() string {
 		c, err := net.Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)
@@ -202,7 +211,8 @@ func TestBehindALoadBalancer(t *testing.T) {
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY UNKNOWN\r\n"))
-	// 127.0.0.2 is a trusted proxy, and 127.0.0.3 is not.
+	// The pod echoes the PROXY header that it gets. The trusted proxy 127.0.0.2 may name the client. For 127.0.0.3, which is not trusted, the
+	// header must name the sender itself. The map's key is the last octet of the sender's address.
 	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)
@@ -220,7 +230,8 @@ func (g *gateway) testQUICFallback() {
 		g.t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
 	g.Write("case.yaml", ingress("app.test", "app", passthrough))
-	// Pairs of a server name and a part of the expected error. "(remote)" means that the server closed the connection.
+	// Each case has a server name and a part of the expected error. "(remote)" means that the server has closed the connection, and "<nil>"
+	// means success.
 	for _, c := range []struct{ serverName, want string }{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
 		g.awaitText(c.want, func() string {
 			tlsConfig := &tls.Config{ServerName: c.serverName, InsecureSkipVerify: true, NextProtos: []string{"h3"}}

@@ -8,32 +8,32 @@ import (
 	"time"
 )
 
-// A Script is a fake that maps each target, here a string, to a response. It must return those responses, delay them on request, and
-// record the times and the concurrency of calls. After advances the fake clock.
+// A Script is a fake for tests. It maps each target, here a string, to a response, here an int. It must return those responses, delay them
+// on request, and record the times and the concurrency of the calls.
 func TestScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New[string, int]()
 		s.Set("a", 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		if got := s.Call(ctx, "a"); got != 1 {
-			t.Errorf("answers %d", got)
+			t.Errorf("the target a returns %d, want 1", got)
 		}
 		if got := s.Call(ctx, "unknown"); got != 0 {
-			t.Errorf("answers %d", got)
+			t.Errorf("an unknown target returns %d, want 0", got)
 		}
 		s.SetDelay(time.Second)
 		responses := make(chan int, 3)
 		for range 2 {
 			go func() { responses <- s.Call(ctx, "a") }()
 		}
-		After(500 * time.Millisecond)
+		After(500 * time.Millisecond) // advances the fake clock
 		if now, peak := s.Running(); now != 2 || peak != 2 {
-			t.Errorf("%d run, at most %d did", now, peak)
+			t.Errorf("%d calls are running and the peak is %d, want 2 and 2", now, peak)
 		}
 		s.Set("a", 2) // a call in progress returns the value at the end of its delay
 		After(time.Second)
 		if a, b := <-responses, <-responses; a != 2 || b != 2 {
-			t.Errorf("slow answers %d, %d", a, b)
+			t.Errorf("the delayed calls return %d and %d, want the new value 2", a, b)
 		}
 		// Cancelling the context must end a delayed call at once.
 		go func() { responses <- s.Call(ctx, "a") }()
@@ -45,14 +45,14 @@ func TestScript(t *testing.T) {
 			t.Error("the call kept waiting after its context was cancelled")
 		}
 		if now, peak := s.Running(); now != 0 || peak != 2 {
-			t.Errorf("%d run, at most %d did", now, peak)
+			t.Errorf("%d calls are running and the peak is %d, want 0 and 2", now, peak)
 		}
 		want := []time.Duration{0, 0, 0, 1500 * time.Millisecond} // the first call, the two delayed calls, and the cancelled call
 		if got := s.Times("a"); !slices.Equal(got, want) {
-			t.Errorf("asked at %v, want %v", got, want)
+			t.Errorf("the target a was called at %v, want %v", got, want)
 		}
 		if all := s.AllTimes(); len(all) != 2 || !slices.Equal(all["a"], want) || len(all["unknown"]) != 1 {
-			t.Errorf("asked %v", all)
+			t.Errorf("AllTimes returns %v, want the calls of a and one call of unknown", all)
 		}
 	})
 }
@@ -60,19 +60,19 @@ func TestScript(t *testing.T) {
 // While runs its first function in the background for as long as its second function runs.
 func TestWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		runs := 0
+		running := 0
 		While(t, func(ctx context.Context) error {
-			runs++
+			running++
 			<-ctx.Done()
-			runs--
+			running--
 			return nil
 		}, func() {
 			synctest.Wait()
-			if runs != 1 {
+			if running != 1 {
 				t.Error("the background function is not running during the test")
 			}
 		})
-		if runs != 0 {
+		if running != 0 {
 			t.Error("the background function is still running after While")
 		}
 	})

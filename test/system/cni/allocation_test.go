@@ -18,12 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The lab of these tests is a cluster of three nodes with one pod each. Its edge hosts, which run headgate, are on the LAN lab.Local,
-// where IPv4(150) is 10.50.0.150. lab.Expose(name, annotations, spec) creates a Service for all three pods. fastProbes is a line of
-// headgate.yaml that speeds the tests up, and AwaitPeers("web", allRouted) waits until an edge host has IP routes to all pods.
-
-// sharedPoolSettings returns a function that generates the configuration for each of two edge hosts.
-// The hosts share a pool, from which LoadBalancer Services and Gateways get their virtual IP addresses (VIPs).
+// sharedPoolSettings returns a function that generates the configuration for each of two edge hosts. The hosts share a pool that starts at
+// 10.50.0.150, from which LoadBalancer Services and Gateways get their VIPs.
 func sharedPoolSettings(t *testing.T) func(host string) string {
 	t.Helper()
 	key := filepath.Join(t.TempDir(), "key")
@@ -41,17 +37,19 @@ loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addre
 // The edge host that holds a Kubernetes Lease allocates the addresses. Existing Services must keep their addresses, and new Services
 // must get one, after the Lease has moved to another host and after an outage of the API server.
 func TestAllocationsSurviveLeaderChange(t *testing.T) {
-	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true}) // a cluster of three nodes with one pod each
 	poolSettings := sharedPoolSettings(t)
 	services := lab.API.Client.CoreV1().Services("default")
 	var names []string // names[i] is the Service that must have the address 10.50.0.(150+i)
 	addService := func(name string) {
+		// Expose creates a Service for all three pods. Its arguments are the name, the annotations and the spec.
 		lab.Expose(name, "", "type: LoadBalancer, "+servicePortSpec)
 		names = append(names, name)
 	}
 	awaitAllReachable := func() {
 		t.Helper()
 		for i := range names {
+			// lab.Local is the network of the nodes and edge hosts, in which IPv4(150) is 10.50.0.150.
 			lab.Client.AwaitResponsesFrom("tcp", lab.Local.IPv4(150+i).String()+":80", lab.Pods()...)
 		}
 	}
@@ -80,12 +78,13 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	addService("first")
-	// The first host starts alone, so it takes the Lease. The second host starts later, and at first without a pool.
+	// firstHost starts alone, so it takes the Lease. secondHost starts later, and at first without a pool. fastProbes is a line of
+	// headgate.yaml that speeds the test up.
 	secondHost := lab.Local.AddEdge(fastProbes)
 	firstHost := lab.Local.AddEdge(fastProbes + poolSettings("first")).Start()
 	awaitAllServedBy(firstHost)
-	secondHost.Start().AwaitPeers("web", allRouted)
-	secondHost.Reload(poolSettings("second")) // adding the first pool to a running host needs no restart
+	secondHost.Start().AwaitPeers("web", allRouted) // waits until the host has an IP route to each pod of the lab's Service "web"
+	secondHost.Reload(poolSettings("second"))       // adding the first pool to a running host needs no restart
 	awaitAllServedBy(secondHost)
 
 	// Test direct server return with a further Service on the pool's last address. That check needs the pods to serve UDP on port 5353.
@@ -109,8 +108,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	addService("second")
 	awaitAllServedBy(secondHost)
 
-	// Delete two Services, and recreate them in reverse order after the host has lost its local state.
-	// They must get their old addresses back, because freed addresses are recorded on the Lease.
+	// Delete the Services "first" and "second", and recreate them in reverse order after the host has lost its local state. They must get
+	// their old addresses back, because freed addresses are recorded on the Lease.
 	for _, name := range []string{"first", "second"} {
 		product.Must(t, services.Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
@@ -142,6 +141,7 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	}
 	addService("third")
 	awaitAllServedBy(secondHost)
+	// The Service "adopted" must not have been written at any time during the test.
 	if now, err := services.Get(t.Context(), "adopted", metav1.GetOptions{}); err != nil || now.ResourceVersion != adopted.ResourceVersion {
 		t.Errorf("the status of another controller was written: %v, %v", now, err)
 	}

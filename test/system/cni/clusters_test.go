@@ -13,14 +13,14 @@ import (
 func TestReplaceACluster(t *testing.T) {
 	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
-	// Faults adds steps that clients must not notice, such as a wrong kubeconfig. In a failover, all nodes of blue die.
+	// Faults adds steps that clients must not notice, such as a wrong kubeconfig. Failovers is how often all nodes of blue die.
 	result := replacement.Run(t, replacement.Config{Headgate: headgateBinary, Faults: true, Failovers: 1})
 	for _, step := range result.Steps {
 		if step.Requests == 0 || len(step.Failures) > 0 || step.Reloads > 0 {
 			t.Errorf("%s: %d failures in %d requests, and %d reloads", step.Name, len(step.Failures), step.Requests, step.Reloads)
 		}
 	}
-	// The shares are measured while 10 % of the traffic is meant to go to the new cluster.
+	// result.Shares has green's part of the requests for each kind of object. It is measured while green is meant to get 10 %.
 	for _, share := range result.Shares {
 		if math.Abs(share.Percent-10) > 2 {
 			t.Errorf("%s: green got %.1f %% of %d requests, want 8 to 12 %%", share.Kind, share.Percent, share.Requests)

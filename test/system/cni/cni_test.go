@@ -20,7 +20,8 @@ var headgateBinary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
-	// A test spends more than half of its time waiting for probes and timeouts, so even two cores can run three. -parallel overrides this.
+	// A test spends more than half of its time waiting for probes and timeouts, so even two cores can run three tests at once. The flag
+	// -parallel overrides this setting.
 	_ = flag.Set("test.parallel", strconv.Itoa(max(3, runtime.GOMAXPROCS(0))))
 	product.Main(m, &headgateBinary)
 }
@@ -44,13 +45,14 @@ var anySource netip.Addr
 // lab.Local is the nodes' own network, and lab.Remote is a network behind a router. AddEdge takes extra keys for headgate.yaml.
 func newLab(t *testing.T, config cnilab.Config) *cnilab.Lab {
 	t.Helper()
-	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
+	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel") // for Go's test cache
 	t.Parallel()
 	config.Headgate = headgateBinary
 	return cnilab.New(t, config)
 }
 
-// startEdgeWithTraffic starts an edge host, waits until the Service "web" has the wanted endpoints, and starts sending requests to it.
+// startEdgeWithTraffic starts an edge host, waits until the Service "web" has the wanted endpoints, and starts sending requests for that
+// Service to the host.
 func startEdgeWithTraffic(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, wantEndpoints string) *cnilab.Traffic {
 	t.Helper()
 	edge.Start().AwaitPeers("web", wantEndpoints)
@@ -67,6 +69,7 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 	} {
 		t.Run(string(config.CNI), func(t *testing.T) {
 			lab := newLab(t, config)
+			// Check the lab itself: as in a real cluster, a pod's outgoing connections must get the address of its node.
 			if source := lab.Pods()[0].EgressAddress(); source != lab.Nodes[0].IPv4 {
 				t.Fatalf("the cluster does not masquerade: a pod connects from %s", source)
 			}
@@ -75,7 +78,7 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			edge := lab.Local.AddEdge("").Start()
 			traffic := lab.StartTraffic(edge.IPv4, "plain")
 			edge.AwaitPeers("plain", allRouted)
-			edge.AwaitRoutes(lab.PodNetworkRoutes()...)
+			edge.AwaitRoutes(lab.PodNetworkRoutes()...) // the kernel must have an IP route to each node's pod network
 			if text, err := edge.Headgate("reach", "-o", "json"); err != nil || !strings.Contains(text, `"way": "route"`) {
 				t.Fatalf("headgate reach: %v\n%s", err, text)
 			}

@@ -21,11 +21,13 @@ import (
 // DSR depends on the ipMode in the Service's status. With ipMode VIP, kube-proxy handles packets that are addressed to the load
 // balancer's IP. With ipMode Proxy, it ignores that IP.
 //
-// All machines use strict reverse path filtering. The caller must make the pods serve UDP on port 5353.
+// The caller must make the pods serve UDP on port 5353.
 func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
+	// Turn on strict reverse path filtering on all machines. DSR must work in spite of it.
 	for _, h := range []*cnilab.Host{edge.Host, lab.Nodes[0].Host, lab.Nodes[1].Host, lab.Nodes[2].Host} {
 		h.Shell("for i in all eth0; do echo 1 >/proc/sys/net/ipv4/conf/$i/rp_filter; done")
 	}
+	// applyService creates or updates the Service "direct", which selects all three pods.
 	applyService := func(annotations string) {
 		lab.Expose("direct", fmt.Sprintf("headgate.io/loadBalancerIPs: %q, %s", strings.Join(addresses, ","), annotations),
 			"type: LoadBalancer, externalTrafficPolicy: Local, "+
@@ -43,8 +45,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 			return nil
 		})
 	}
-	// awaitPods waits until all pods respond over TCP and UDP on each address.
-	// wantSource returns the source IP that a pod must see for a given address of the Service.
+	// awaitPods waits until all pods respond over TCP and UDP on each address. The function wantSource gets an address of the Service, and
+	// returns the source IP that a pod must see for requests to that address.
 	awaitPods := func(wantSource func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
 		t.Helper()
 		for _, text := range addresses {
@@ -77,6 +79,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		return err
 	})
 	// The output of each headgate command must match its pattern. `services` must show the port in the mode "direct", with 3 of 3 backends.
+	// `explain` must list the nodes, of which the test checks one.
 	for pattern, command := range map[string][]string{
 		`default/direct +\S+ +80/tcp +3/3 +direct .* serving`: {"services"},
 		`hands packets to the node 10.50.0.12 with weight 1`:  {"explain", "tcp://" + addresses[0] + ":80"},

@@ -11,21 +11,10 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// This file tests how an edge host falls back between its paths to a pod: a direct route, a VXLAN tunnel, a NodePort, or the default
-// route. An edge host is a machine outside the cluster that runs headgate.
+// This file tests how an edge host falls back between its paths to a pod: a direct route, a VXLAN tunnel, a NodePort, or the default route.
 //
 // newLab starts the nodes n1 to n3 with one pod each, and a NodePort Service "web" that selects all pods. lab.Local is the nodes' own
-// network, and lab.Remote is a network behind a router. The tests use these helpers:
-//
-//   - lab.Expose(name, annotations, spec) adds another Service for the same pods, with an Ingress.
-//   - node.Drop discards the incoming packets that match an nftables expression, until node.Accept. node.Cut simulates a power loss.
-//   - edge.AwaitPeers waits for a Service's endpoints, each given as a node and the path to it: "n1 route, n2 nodeport". allRouted and
-//     allNodePorts are such lists for all three nodes, and twoRouted is "n1 route, n2 route".
-//   - edge.AwaitRoutes waits until headgate has installed exactly the given kernel routes, so no arguments means no routes.
-//     lab.PodNetworkRoutes lists a route to each node's pod CIDR, which the lab calls a block.
-//   - traffic.AwaitPods(source, pods...) waits until each pod has served a request that arrived with that source IP.
-//   - traffic.ExpectMaxFailures(step, maxFailures) checks how many requests failed in a step. cnilab.InFlight is the number of concurrent
-//     requests.
+// network, and lab.Remote is a network behind a router.
 
 // awaitOutput waits until the output of a headgate command contains all the words.
 func awaitOutput(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
@@ -63,6 +52,7 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 	for _, node := range lab.Nodes {
 		node.AllowIngress(edge.Host)
 	}
+	// AwaitPeers waits for a Service's endpoints. Each is given as a node and the path to it, as in "n1 route, n2 nodeport".
 	edge.AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", wantPath))
 }
 
@@ -70,28 +60,28 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 // The Service "plain" has no NodePort, so the status must suggest one.
 func TestThePodNetworkIsBlocked(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
-	lab.Expose("plain", "", servicePortSpec)
+	lab.Expose("plain", "", servicePortSpec) // adds a Service without annotations for the same pods, and an Ingress
 	edge := lab.Local.AddEdge(fastProbes)
-	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
+	traffic := startEdgeWithTraffic(t, lab, edge, allRouted) // allRouted is "n1 route, n2 route, n3 route"
 
 	for _, node := range lab.Nodes {
-		node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork())
+		node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork()) // discards matching packets, until Accept is called
 	}
 	edge.AwaitPeers("web", allNodePorts)
-	traffic.AwaitPods(anySource, lab.Pods()...)
-	traffic.ExpectMaxFailures("all nodes block it", 0)
+	traffic.AwaitPods(anySource, lab.Pods()...)        // waits until each pod has served a request, with any source IP
+	traffic.ExpectMaxFailures("all nodes block it", 0) // no request may have failed in this step
 	awaitOutput(t, lab, edge, "reach", "NetworkPolicy")
 	awaitOutput(t, lab, edge, "status", "default/plain", "NodePort")
 
 	lab.Nodes[0].Accept()
 	lab.Nodes[1].Accept()
 	edge.AwaitPeers("web", "n1 route, n2 route, n3 nodeport")
-	edge.AwaitPeers("plain", twoRouted)
+	edge.AwaitPeers("plain", twoRouted) // n1 and n2
 	traffic.ExpectMaxFailures("one node blocks it", 0)
 
 	lab.Nodes[2].Accept()
 	edge.AwaitPeers("web", allRouted)
-	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...) // each pod must see the edge host's address as the source
 	traffic.ExpectMaxFailures("it is restored", 0)
 
 	traffic.Stop() // nodes rate-limit ICMP errors, and the load would leave none for the probes
@@ -103,9 +93,10 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	edge := lab.Local.AddEdge(fastProbes)
 	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
-	edge.AwaitRoutes(lab.PodNetworkRoutes()...)
+	edge.AwaitRoutes(lab.PodNetworkRoutes()...) // the kernel must have an IP route to each node's pod CIDR
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 
+	// Block IPv4 from the edge host, so that it must switch to IPv6.
 	for _, node := range lab.Nodes {
 		node.Drop("ip saddr %s tcp dport != 6443", edge.IPv4) // 6443 is the port of the Kubernetes API
 	}
@@ -113,6 +104,7 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	edge.AwaitPeers("web", allRouted)
 	traffic.ExpectMaxFailures("IPv4 is dead", 0)
 
+	// Allow IPv4 again, and then block IPv6. The report must show every IPv4 address of a node as up, and no IPv6 address.
 	for _, node := range lab.Nodes {
 		node.Accept()
 	}
@@ -141,10 +133,10 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	lab.AddNode(4) // this node has no pod, so it drops traffic for the Service "local"
 	lab.AwaitNodePorts()
 	edge := lab.Local.AddEdge("reach: {mode: nodeport, probeInterval: 1s}")
-	edge.Shell("ip route add 10.96.0.0/16 via %s", lab.Nodes[0].IPv4) // send traffic for ClusterIPs to n1
-	clusterPolicyTraffic := startEdgeWithTraffic(t, lab, edge, allNodePorts)
+	edge.Shell("ip route add 10.96.0.0/16 via %s", lab.Nodes[0].IPv4)        // send traffic for ClusterIPs to n1
+	clusterPolicyTraffic := startEdgeWithTraffic(t, lab, edge, allNodePorts) // "web" has externalTrafficPolicy Cluster
 	edge.AwaitPeers("local", allNodePorts)
-	edge.AwaitRoutes()
+	edge.AwaitRoutes() // no arguments: headgate must install no IP routes
 
 	lab.Expose("virtual", "headgate.io/reach: service", servicePortSpec)
 	edge.AwaitPeers("virtual", "service")
@@ -161,9 +153,10 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 
 	// With externalTrafficPolicy Cluster, the remaining nodes keep sending a third of the connections to the dead node.
 	dead := lab.Nodes[2]
-	dead.Cut()
+	dead.Cut() // simulates a power loss
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
 	edge.AwaitPeers("web", "n1 nodeport, n2 nodeport")
+	// The requests that were in flight may fail. cnilab.InFlight is the number of concurrent requests.
 	localPolicyTraffic.ExpectMaxFailures("a node dies, policy Local", cnilab.InFlight)
 	clusterPolicyTraffic.ExpectMaxFailures("a node dies, policy Cluster", cnilab.InFlight)
 	dead.Pods[0].SetReady(corev1.ConditionFalse)
@@ -183,6 +176,7 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 		traffic.ExpectMaxFailures(step, 0)
 	}
+	// The cluster does not use the default VXLAN port. The host must fall back to NodePorts, and suggest the key that sets the port.
 	edge.AwaitPeers("web", allNodePorts)
 	awaitOutput(t, lab, edge, "reach", "reach.vxlanPort", "4789 on Talos")
 	edge.Reload("  vxlanPort: 4789\n") // appends the line to the section "reach" of the configuration above

@@ -29,10 +29,11 @@ func TestStaleEndpoints(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	const balancer = ", type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, allocateLoadBalancerNodePorts: false"
 	// Expose(name, annotations, spec) creates a Service for all pods, and an Ingress whose host is the name. The kernel forwards a plain
-	// LoadBalancer Service. It cannot write an access log, so the second Service goes through the stream process.
+	// LoadBalancer Service. The second Service asks for an access log, which the kernel cannot write, so it goes through the stream process.
 	lab.Expose("kernel", `metallb.io/loadBalancerIPs: "10.50.0.150,fd00:50::200"`, servicePortSpec+balancer)
 	lab.Expose("stream", `metallb.io/loadBalancerIPs: "10.50.0.151,fd00:50::201", headgate.io/access-log: "true"`,
 		"ports: [{port: 81, targetPort: 8080}]"+balancer)
+	// The long read timeout keeps nginx from closing idle connections by itself.
 	edge := lab.Local.AddEdge(fastProbes + `
 upstreams: {readTimeout: 10m}
 loadBalancer: {pools: [{name: lan, addresses: [10.50.0.150/31, "fd00:50::200/127"]}]}`).Start()
@@ -55,7 +56,7 @@ func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend
 		toAlive[via] = connectToPod(t, lab, via, alive)
 		toDead[via] = connectToPod(t, lab, via, dead)
 	}
-	dead.Node.Cut()
+	dead.Node.Cut() // simulates a power loss
 	dead.SetReady(corev1.ConditionFalse)
 	alive.SetReady(corev1.ConditionFalse)
 	for _, via := range frontends {
@@ -73,11 +74,12 @@ func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend
 	alive.SetReady(corev1.ConditionTrue)
 }
 
-// checkQuarantineAfterARebuild replaces the API server by one with another CA, as a rebuild of the cluster does. The second pod then
-// stops responding and comes back, so its address might now belong to an unrelated pod. The hosts must quarantine the address: it gets
-// no traffic until `headgate accept` runs or the cluster can be read again.
+// checkQuarantineAfterARebuild replaces the API server by one with another CA, as a rebuild of the cluster does. The second pod then stops
+// responding and comes back, so its address might now belong to an unrelated pod. The hosts must quarantine the address: it gets no traffic
+// until `headgate accept` runs or the cluster can be read again.
 //
-// One host keeps its daemon running. The other host restarts its daemon, and therefore has only its stored state.
+// The check uses two edge hosts. The host "running" keeps its daemon running. The host "restarted" restarts its daemon, and therefore has
+// only its stored state.
 func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnilab.Edge, frontends []frontend, pods []*cnilab.Pod) {
 	t.Helper()
 	running := lab.Local.AddEdge(fastProbes + "status: {enabled: false}").Start()
@@ -105,6 +107,7 @@ func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnil
 		})
 	}
 	pods[1].Accept() // undoes Drop, so the pod responds again
+	// awaitOutput waits until the output of the headgate command has both texts.
 	awaitOutput(t, lab, running, "status", "may have been rebuilt", "unknown authority")
 	awaitOutput(t, lab, restarted, "status", "may have been rebuilt", "unknown authority")
 	expectPods(pods[0])

@@ -70,6 +70,7 @@ spec: {type: LoadBalancer, selector: {app: web},
 	edge := lab.Local.AddEdge(fastProbes + `
 compat: {ingressNginx: {tcpServices: default/tcp}}
 loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-10.50.0.109, "fd00:50::200/124"]}]}`).Start()
+	// awaitOutput waits until the output of the headgate command matches the pattern.
 	awaitOutput := func(pattern string, arguments ...string) {
 		t.Helper()
 		awaitMatch(pattern, func() (string, error) { return edge.Headgate(arguments...) })
@@ -91,10 +92,12 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	lab.Client.AwaitResponsesFrom("tcp", "10.50.0.101:5432", pods...) // the port from the ingress-nginx ConfigMap "tcp"
 	// The columns are the Service, address, port, ready and total pods, forwarding method, open and total connections, and state.
 	awaitOutput(`default/dns +10.50.0.102 +80/tcp +3/3 +kernel +\d+ +[1-9]\d+ +serving`, "services")
+	// "#udp6" marks the upstream for UDP over IPv6.
 	awaitOutput(`^BACKEND +routed to default/dns/53#udp6`, "explain", "udp://[fd00:50::200]:53")
 	awaitMatch(`headgate_service_connections_total\{address="10.50.0.102".*"udp"\} [1-9]`, func() (string, error) {
 		return edge.Shell("curl -s --noproxy 127.0.0.1 http://127.0.0.1:9790/metrics"), nil
 	})
+	// An Event must tell "clash" why it gets no address.
 	awaitMatch(`10.50.0.102 belongs to Service default/dns`, func() (string, error) {
 		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=clash"})
 		return events.String(), err
@@ -103,6 +106,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	// Test direct server return, in which the pods see the client IP, with a Service on these two addresses.
 	checkDirectReturn(t, lab, edge, "headgate.io/direct-return: 'true'", "10.50.0.109", "fd00:50::209")
 
+	// A pod that is not ready must get no traffic.
 	pods[0].SetReady(corev1.ConditionFalse)
 	lab.Client.AwaitResponsesFrom("udp", "10.50.0.102:53", pods[1:]...)
 
@@ -112,6 +116,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	awaitStatus("clash", "10.50.0.102 Proxy")
 	awaitOutput(`default/clash +10.50.0.102 +80/tcp +2/2 .* serving`, "services")
 	lab.Router.AwaitResponsesFrom("tcp", "10.50.0.102:80", pods[1:]...)
+	// The client's connections must fail, and be counted as denied.
 	awaitMatch(`"denied": [1-9]`, func() (string, error) {
 		if response, err := lab.Client.RequestPod("tcp", "10.50.0.102:80"); err == nil {
 			return "an answer of " + response.Pod, nil // does not match, so the test keeps waiting

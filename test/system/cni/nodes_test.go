@@ -13,20 +13,18 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// This file tests how an edge host updates its routes to pods when nodes and pods change. AwaitPeers waits for the node and the path of
-// each endpoint, as in "n1 route, n2 route". ExpectMaxFailures takes the name of a step and the number of requests that may have failed in
-// it.
+// This file tests how an edge host updates its routes to pods when nodes and pods change. A lab starts with the nodes n1 to n3, each with
+// one pod of the Service "web".
 //
-// A lab starts with the nodes n1 to n3, each with one pod of the Service "web". "n1 route" means that the edge host reaches the pod on n1
-// through an IP route. allRouted lists all three pods in that way, and twoRouted lacks n3. PodNetworkRoutes lists the route to each node's
-// pod network. AwaitPods(source, pods...) waits until each pod has served another request from that source address.
+// The expected endpoints are lists such as "n1 route, n2 route". "n1 route" means that the edge host reaches a pod on n1 through an IP
+// route. The constant allRouted lists all three nodes in that way, and twoRouted lacks n3.
 
 // evictPod terminates a pod gracefully. The pod keeps serving until the edge host has only the remaining endpoints.
 func evictPod(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.Traffic, remainingEndpoints string) {
 	t.Helper()
 	pod.Evict(func() {
 		edge.AwaitPeers("web", remainingEndpoints)
-		traffic.ExpectMaxFailures(pod.Name+" terminates", 0)
+		traffic.ExpectMaxFailures(pod.Name+" terminates", 0) // no request may have failed in this step
 	})
 }
 
@@ -37,6 +35,7 @@ func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 	edge := lab.Local.AddEdge(fastProbes)
 	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
 
+	// The address of the pod on n3 moves to a new pod on n2, and then to a new pod on n1.
 	pod := lab.Nodes[2].Pods[0]
 	for _, move := range []struct {
 		to            *cnilab.Node
@@ -47,9 +46,10 @@ func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 	} {
 		evictPod(t, pod, edge, traffic, twoRouted)
 		pod = move.to.AddPodAt(pod.IPv4)
+		// Expect the route to each node's block, and the extra route.
 		edge.AwaitRoutes(append(lab.PodNetworkRoutes(), fmt.Sprintf("%s via %s", pod.IPv4, move.to.IPv4))...)
 		edge.AwaitPeers("web", move.wantEndpoints)
-		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
+		traffic.AwaitPods(edge.IPv4, lab.Pods()...) // each pod must respond, and see the edge host as the source
 		traffic.ExpectMaxFailures("its address moves to "+move.to.Name, 0)
 	}
 
@@ -93,8 +93,8 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 	expectServed("a new node gets its podCIDR", "n1 route, n2 route, n4 route")
 }
 
-// If an edge host cannot reach most nodes, the fault is probably its own. The host must therefore keep its endpoints and routes, which
-// its report calls "frozen", and hand the virtual IP address (VIP) to the other host.
+// If an edge host cannot reach most nodes, the fault is probably its own. The host must therefore keep its endpoints and routes as they
+// are, which its report calls "frozen". It must also hand the VIP to the other host.
 func TestAnEdgeHostLosesMostNodes(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
 	vip := lab.Local.IPv4(200) // the number is the address's last byte; the edge hosts get 101 and 102
@@ -102,8 +102,9 @@ func TestAnEdgeHostLosesMostNodes(t *testing.T) {
 	if err := os.WriteFile(keyFile, []byte(lab.Client.Shell("head -c 32 /dev/urandom | base64")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// The long time-outs keep a busy machine from moving the VIP.
+	// startEdge starts a host of the group. The host with the higher priority gets the VIP.
 	startEdge := func(name string, priority int) *cnilab.Edge {
+		// The long timeouts keep a busy machine from moving the VIP.
 		edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf(`
 gossip: {host: %s, keyFile: %q, peers: [%s, %s]}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbeat: 200ms, misses: 15, proxyTimeout: 10s}`,

@@ -14,9 +14,11 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// A simulated NetworkPolicy blocks the pods of one Service, while other pods on the same nodes respond. headgate must report the
-// blocked Service, and suggest the policy rules that would fix it. Two rules are needed: nginx connects from the edge host's address,
-// while the connections of a LoadBalancer Service come from that Service's own address.
+// A simulated NetworkPolicy blocks the pods of one Service, while other pods on the same nodes respond. headgate must report the blocked
+// Service, and suggest the policy rules that would fix it.
+//
+// Two rules are needed, because the pods see two source addresses. nginx connects from the edge host's address. Connections that the kernel
+// forwards for the LoadBalancer Service come from that Service's own address.
 func TestAPolicyBlocksOneService(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
 	blockedPods := []*cnilab.Pod{lab.Nodes[0].AddPod(), lab.Nodes[1].AddPod()}
@@ -25,7 +27,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 	// admitOnly makes the pods drop all packets except those from the sources and from their own node.
 	admitOnly := func(sources ...netip.Addr) {
 		for _, p := range blockedPods {
-			// Accept removes the earlier drop rules, which are in this table. It needs the table to exist.
+			// p.Accept removes the earlier drop rules, which are in the nftables table "fault". It fails if that table does not exist.
 			p.Shell("nft add table inet fault")
 			p.Accept()
 			var admitted []string
@@ -35,7 +37,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 			p.Drop("ip saddr != { %s }", strings.Join(admitted, ","))
 		}
 	}
-	admitOnly()
+	admitOnly() // At first, no source is admitted.
 	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}",
 		serviceIP))
 	// The lab's own Service "web" has an unblocked pod on each node. Wait until the edge host has a route to each of these pods.
@@ -56,7 +58,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 					got = append(got, fmt.Sprint(s.Upstream, " ", v.Source, " ", v.State))
 				}
 			}
-			// FreezeReason would mean that headgate mistakes the blocked Service for a loss of most nodes.
+			// headgate sets FreezeReason if it loses most nodes at once. One blocked Service must not look like that.
 			if !slices.Equal(got, want) || r.FreezeReason != "" {
 				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.FreezeReason)
 			}
@@ -72,7 +74,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 		awaitOutput(t, lab, edge, command, "default/shop", suggestedRule(edge.IPv4), suggestedRule(serviceIP))
 	}
 	lab.Await(func() error {
-		_, err := edge.Headgate("status") // a blocked Service does not make the host degraded
+		_, err := edge.Headgate("status") // The command must succeed, because a blocked Service does not make the host degraded.
 		return err
 	})
 	lab.Await(func() error {
@@ -116,5 +118,6 @@ func exposePods(t *testing.T, lab *cnilab.Lab, name string, pods []*cnilab.Pod) 
 			t.Fatal(err)
 		}
 	}
+	// The arguments are the name, the value of the pods' label "app", the annotations and the spec.
 	lab.ExposeApp(name, name, "", "type: LoadBalancer, "+servicePortSpec)
 }

@@ -38,6 +38,7 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 	if err != nil {
 		t.Fatal(err)
 	}
+	// All three objects are named "web". Each manifest continues the prefix with its kind and its spec.
 	const manifestPrefix = "\n---\napiVersion: gateway.networking.k8s.io/v1\nmetadata: {name: web}\nkind: "
 	const gatewayTemplate = manifestPrefix + "Gateway\nspec: {gatewayClassName: web, listeners: [{name: http, protocol: HTTP, port: %d}]}"
 	const gatewayClass = manifestPrefix + "GatewayClass\nspec: {controllerName: headgate.io/ingress}"
@@ -78,6 +79,7 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 	awaitProgrammed("True")
 	lab.Client.AwaitResponsesFrom("tcp", vip.String()+":80", lab.Pods()...)
 
+	// Move the Gateway to another port while the holder's daemon is dead. The condition must not be True until that daemon is back.
 	holder.Daemon.Stop(syscall.SIGKILL) // its nginx keeps serving, but cannot learn of the new port
 	lab.API.Apply(t, fmt.Sprintf(gatewayTemplate, 8080))
 	awaitProgrammed("edge host holder, but its daemon does not answer")

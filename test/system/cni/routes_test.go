@@ -13,18 +13,15 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
-// In these tests, newLab starts a cluster of the nodes n1 to n3, each with one pod of the Service "web". An edge host runs headgate
-// outside the cluster. With the setting fastProbes, it probes the nodes every second. The tests use these checks:
-//   - AwaitRoutes waits for headgate's kernel routes. PodNetworkRoutes lists a route to each node's pod subnets, which are called blocks.
-//   - AwaitPeers waits until the Service's endpoints are reached in the given way. For example, allRouted is
-//     "n1 route, n2 route, n3 route": the pod on each node is reached through a route that headgate has installed.
-//   - traffic sends requests in the background. Its ExpectMaxFailures method takes the name of a step and the number of requests that may
-//     fail.
+// In these tests, newLab starts a cluster of the nodes n1 to n3, each with one pod of the Service "web". With the setting fastProbes, the
+// edge host probes the nodes every second.
 
 // The edge host must restore its routes to the pods after they are flushed, after a pulled cable, and after the link was set down.
 func TestTheLinkFlaps(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, DualStack: true})
 	edge := lab.Local.AddEdge(fastProbes)
+	// allRouted is "n1 route, n2 route, n3 route": the pod on each node is reached through a route that headgate has installed. traffic sends
+	// requests in the background.
 	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
 	firstNodeIsUnreachable := func(r reach.Report) error {
 		if len(r.Nodes) == 0 || r.Nodes[0].State == reach.Up {
@@ -32,11 +29,12 @@ func TestTheLinkFlaps(t *testing.T) {
 		}
 		return nil
 	}
+	// expectRecovery waits until everything works again, and checks that at most maxFailures requests have failed in the step.
 	expectRecovery := func(step string, maxFailures int) {
 		t.Helper()
-		edge.AwaitRoutes(lab.PodNetworkRoutes()...)
+		edge.AwaitRoutes(lab.PodNetworkRoutes()...) // a kernel route to each node's pod subnet
 		edge.AwaitPeers("web", allRouted)
-		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
+		traffic.AwaitPods(edge.IPv4, lab.Pods()...) // each pod must respond, and see the edge host as the source
 		traffic.ExpectMaxFailures(step, maxFailures)
 	}
 
@@ -53,7 +51,7 @@ func TestTheLinkFlaps(t *testing.T) {
 	edge.Shell("ip link set eth0 down")
 	edge.AwaitReport(firstNodeIsUnreachable)
 	edge.LinkUp()
-	expectRecovery("the link is set down and up", cnilab.InFlight)
+	expectRecovery("the link is set down and up", cnilab.InFlight) // InFlight is the number of concurrent requests
 }
 
 // At startup, headgate must correct its own stale routes and leave the administrator's static routes alone.
@@ -63,6 +61,7 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	n1, n2, n3 := lab.Nodes[0], lab.Nodes[1], lab.Nodes[2]
 	edge := lab.Local.AddEdge(fastProbes)
 	// Simulate the leftovers of an earlier run: a route through the wrong node, one through a deleted node, and one to a deleted pod subnet.
+	// Blocks lists the pod subnets of a node.
 	for _, route := range []struct{ destination, via any }{
 		{destination: n2.Blocks[0], via: n3.IPv4},
 		{destination: n3.Pods[0].IPv4, via: lab.Local.IPv4(99)}, // an unused address in the nodes' network
@@ -70,6 +69,7 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	} {
 		edge.Shell("ip route add %s via %s src %s proto %d metric 4096", route.destination, route.via, edge.IPv4, cnilab.RouteProtocol)
 	}
+	// The administrator's static routes. The first one leads to the pods of n1.
 	edge.Shell("ip route add %s via %[2]s proto static; ip route add 10.244.8.0/24 via %[2]s proto static", n1.Blocks[0], n1.IPv4)
 	staticRoutes := edge.Shell("ip route show proto static")
 	// This Node's podCIDR overlaps the edge host's own network. It must get no route, or anyone who can create a Node could hijack traffic.

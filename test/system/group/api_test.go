@@ -31,7 +31,7 @@ const (
 
 // mockAPI is a read-only Kubernetes API server that supports lists and watches. Unlike a real server, it can fail for a single edge host.
 type mockAPI struct {
-	lab     *lab
+	lab     *lab // the simulated network with the edge hosts
 	name    string
 	address string
 
@@ -51,6 +51,7 @@ var mockKinds = map[string]string{
 	"secrets": "Secret", "nodes": "Node", "namespaces": "Namespace",
 }
 
+// startMockAPI starts a mock in the test process, at an address that the edge hosts can reach.
 func (l *lab) startMockAPI(name string) *mockAPI {
 	listener := l.Listen(hosts.TestProcessIP, 0)
 	api := &mockAPI{lab: l, name: name, address: listener.Addr().String(), faults: map[string]apiFault{}}
@@ -94,6 +95,7 @@ func (m *mockAPI) setFault(fault apiFault, clients ...*hosts.Host) {
 	}
 }
 
+// stateFor returns all events so far, and the fault that is set for the edge host that has sent the request.
 func (m *mockAPI) stateFor(r *http.Request) ([]watchEvent, apiFault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -147,6 +149,7 @@ func writeList(w http.ResponseWriter, r *http.Request, kind string, events []wat
 
 // watch streams the events after the request's resourceVersion. It polls for new events every 200 ms.
 func (m *mockAPI) watch(w http.ResponseWriter, r *http.Request, kind string) {
+	// A resourceVersion is a position in the list of events, so it equals the number of events that the client already has.
 	sent, _ := strconv.Atoi(r.URL.Query().Get("resourceVersion"))
 	for {
 		events, fault := m.stateFor(r)

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Two edge hosts share a virtual IP address (VIP). Crashes of an nginx worker must not move the VIP to the partner.
-// When the partner goes down, `headgate status` on the owner must name it, but still exit with 0.
+// Two edge hosts share a virtual IP address (VIP). Crashes of an nginx worker must not move the VIP to the partner. When the partner goes
+// down, `headgate status` on the owner must name the partner, but still exit with 0.
 func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	l := newLab(t, 2)
 	owner, partner := l.hosts[0], l.hosts[1] // named "a" and "b"

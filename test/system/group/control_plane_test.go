@@ -89,7 +89,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 		t.Errorf("nginx responds on the control plane's VIP: %v", response)
 	}
 
-	// Stop all of headgate's processes, including the daemon, which StopProxy stops too. From here on, only the VIP process is started.
+	// Stop all of headgate's processes; StopProxy also stops the daemon. From here on, only the VIP process is started.
 	for _, edge := range edges {
 		edge.StopVIP()
 		edge.StopProxy()
@@ -103,12 +103,12 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 
 	// The second edge host must take over when the first loses its link.
 	edges[1].StartVIP()
-	l.AwaitGroup()
+	l.AwaitGroup() // waits until the two hosts see each other
 	l.LAN.Cut(t, edges[0].Namespace, "eth0")
 	second.unready.Store(false)
 	awaitBackends(api, "cp1 cp2")
 
-	// If no server is ready, traffic must go to the server that still accepts connections.
+	// If no API server is ready, traffic must go to the one that still accepts connections.
 	first.unready.Store(true)
 	l.LAN.Cut(t, second.Namespace, "eth0")
 	product.Until(t, "both API servers count as down", func() bool {

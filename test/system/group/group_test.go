@@ -21,17 +21,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// newLab starts a group of edge hosts named a, b, and so on, and two pods, which respond with their own address. Each new client has its
-// own IP address, and these methods:
-//   - get(address, name) requests NAME.example.com, the hostname of the Ingress with that name.
-//   - useQuota(address, n) sends n requests that count against a quota, and returns the usage that the host reports.
-//   - awaitCountedBy(hosts...) waits until each host in turn reports the client's exact usage. Asking a host is itself a counted request,
-//     so the list "a, b, a" checks the replication in both directions.
-
 // Three edge hosts must behave like one gateway for rate limits, TLS sessions, session affinity and traffic statistics.
 // They must also report when the configuration of one host differs.
 func TestThreeHostsActAsOne(t *testing.T) {
-	l := newLab(t, 3)
+	l := newLab(t, 3)                          // the edge hosts a, b and c, and two pods that respond with their own address
 	awaitDifferences := l.makeLastHostDiffer() // called first, because differences are reported with a delay
 	l.checkSharedRateLimits()
 	l.checkTLSResumption(l.hosts[0], l.hosts[1:]...)
@@ -43,8 +36,8 @@ func TestThreeHostsActAsOne(t *testing.T) {
 // awaitReplication sends a counted request to the first host, and waits until the other hosts know of it.
 // All earlier updates from the first host have then arrived too, unless a message was lost.
 func (l *lab) awaitReplication() {
-	c := l.newClient()
-	c.useQuota(l.hosts[0].Address, 1)
+	c := l.newClient()                // Each new client has its own IP address.
+	c.useQuota(l.hosts[0].Address, 1) // sends one request that counts against a shared quota
 	c.awaitCountedBy(l.hosts[1:]...)
 }
 
@@ -58,6 +51,7 @@ func (l *lab) checkSharedRateLimits() {
 		product.Eventually(l.t, func() error { // retry, because a busy machine may lose an update or exceed the limit's period
 			c := l.newClient()
 			for range 2 {
+				// get requests the hostname of the Ingress with this name.
 				if got := c.get(l.hosts[0].Address, ingressName); got.Status != http.StatusOK {
 					l.t.Fatalf("%s: a new client gets %s", ingressName, got)
 				}
@@ -79,7 +73,7 @@ func (l *lab) checkTLSResumption(first *hosts.Host, others ...*hosts.Host) {
 		product.Eventually(l.t, func() error {
 			c := l.newClient()
 			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
-			c.get(first.Address, "hash")
+			c.get(first.Address, "hash") // Any Ingress would do.
 			for _, h := range append(others, first) {
 				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.Status != http.StatusOK {
 					return fmt.Errorf("%s does not resume a session of %s: %s", h.Name, tls.VersionName(version), got)
@@ -136,6 +130,7 @@ func (l *lab) checkGroupTrafficStats() {
 			}
 			return t.Busiest[at].Requests
 		}
+		// Host c has had no such request itself. It must know those of b, and a total that also includes those of a.
 		onC := unroutedRequests(groupView.Traffic)
 		onB := unroutedRequests(hostBView.GroupTraffic.Traffic)
 		total := unroutedRequests(groupView.GroupTraffic.Traffic)
@@ -144,6 +139,7 @@ func (l *lab) checkGroupTrafficStats() {
 		}
 		return nil
 	})
+	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z.
 	for args, want := range map[string]string{
 		"status": "unknown-host: ", // only the other hosts have seen those requests
 		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
@@ -156,6 +152,7 @@ func (l *lab) checkGroupTrafficStats() {
 // expected differences. Settings that always differ between hosts must not be reported.
 func (l *lab) makeLastHostDiffer() (await func()) {
 	c := l.hosts[2]
+	// Of these three keys, only lossGuard.share may be reported. maxBodySize is set to its default, and healthChecks may differ between hosts.
 	product.Replace(l.t, c.Config, product.Read(l.t, c.Config)+"maxBodySize: 1MiB\nhealthChecks: {concurrency: 7}\nlossGuard: {share: 60}\n")
 	c.Run("reload")
 	product.Replace(l.t, l.Path("extra.yaml"), ingress("extra", "app"))
@@ -220,6 +217,7 @@ func TestSharedStateSurvivesRestarts(t *testing.T) {
 	for _, h := range l.hosts {
 		h.Run("gossip", "rotate-key")
 		quotaClient.useQuota(h.Address, 10)
+		// awaitCountedBy waits until each host in turn reports the client's exact usage.
 		quotaClient.awaitCountedBy(a, b)
 	}
 
@@ -234,7 +232,7 @@ func TestSharedStateSurvivesRestarts(t *testing.T) {
 	t.Log("a host loses its counts and its keys")
 	l.checkTLSResumption(a, b)
 	b.StopProxy()
-	product.Must(t, os.RemoveAll(filepath.Join(b.StateDir, "bodies", "quotas")))
+	product.Must(t, os.RemoveAll(filepath.Join(b.StateDir, "bodies", "quotas"))) // the counts that b has saved on disk
 	b.StartDaemon()
 	quotaClient.awaitCountedBy(b, a)
 	l.checkTLSResumption(a, b)
@@ -250,12 +248,14 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	l.MoveVIP(a)
 	quotaClient.useQuota(l.Address(hosts.VIP), 10)
 	l.MoveVIP(b)
+	// Asking a host for the usage is itself a counted request, so the list "b, a, b" checks the replication in both directions.
 	quotaClient.awaitCountedBy(b, a, b)
 
 	t.Log("the hosts cannot reach each other")
 	blackhole := &netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: netlink.NewIPNet(b.Address.AsSlice())}
 	product.Must(t, a.Namespace.Netlink().RouteAdd(blackhole))
 	for _, h := range l.hosts {
+		// useQuota sends that many requests, and returns the usage that the host reports.
 		before, after := quotaClient.useQuota(h.Address, 1), quotaClient.useQuota(h.Address, 20)
 		// The host must count its own 20 requests, and never more than the client has sent in total.
 		if after < before+20 || after > quotaClient.quotaRequests {

@@ -29,7 +29,8 @@ func TestMain(m *testing.M) {
 const (
 	podPort = 7000
 	quota   = 1_000_000 // requests per client and month; so high that the tests can use it as a counter
-	// The hosts trust X-Forwarded-For, so that one test process can simulate many client IPs.
+	// settings is added to the headgate.yaml of each host. The hosts trust X-Forwarded-For, so that one test process can simulate many client
+	// IPs.
 	settings = `trustedProxies: [10.77.0.0/16]
 useForwardedHeaders: true
 sslRedirect: false
@@ -50,7 +51,7 @@ type lab struct {
 func newLab(t *testing.T, hostCount int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
-	// The test process has two IP addresses in the lab's network, and runs one pod on each.
+	// The test process has two IP addresses in the lab's network, and runs one pod on each. The two constants are their last octets.
 	for _, lastOctet := range []byte{hosts.TestProcessIP, hosts.SecondTestProcessIP} {
 		pod := l.Listen(lastOctet, podPort)
 		l.pods = append(l.pods, pod.Addr().String())
@@ -63,7 +64,7 @@ func newLab(t *testing.T, hostCount int) *lab {
 		product.TLSSecret("site", product.Issue(t, nil, "site", "*.example.com")),
 		rateLimitedIngress("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
 		rateLimitedIngress("rate", "{requests: 2, per: minute, scope: group}"),
-		rateLimitedIngress("own", "{requests: 2, per: month}"), // without a scope
+		rateLimitedIngress("own", "{requests: 2, per: month}"), // without a scope, each host counts on its own
 		ingress("annotated", "app", `limit-rpm: "1"`, `limit-burst-multiplier: "1"`),
 		ingress("cookie", "app", "affinity: cookie"),
 		ingress("persistent", "app", "affinity: cookie", "affinity-mode: persistent"),
@@ -153,7 +154,8 @@ func (c *client) useQuota(server netip.Addr, requests int) (used int) {
 	return used
 }
 
-// awaitCountedBy waits until each host has counted all of the client's quota requests. The test fails if a host counts too many.
+// awaitCountedBy waits until each host in turn has counted all of the client's quota requests. Asking a host takes one more such request.
+// The test fails if a host counts too many.
 func (c *client) awaitCountedBy(group ...*hosts.Host) {
 	c.t.Helper()
 	for _, h := range group {

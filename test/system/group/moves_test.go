@@ -51,14 +51,14 @@ func TestAddressMovesOnlyToABetterHost(t *testing.T) {
 // has the higher priority. The pod of each cluster responds with the cluster's name.
 //
 // Each host runs three processes: the daemon, which reads the clusters, nginx, and the VIP process. A host's Stop method stops only the
-// daemon, StopProxy stops the daemon and nginx, and StopVIP stops the VIP process. Run and Output run a headgate command on the host.
-// An API server's fault applies to selected hosts: p.blue.setFault(unavailable, p.a) makes blue unavailable to host a only.
+// daemon, StopProxy stops the daemon and nginx, and StopVIP stops the VIP process.
 type pair struct {
 	*lab
 	a, b        *hosts.Host
 	blue, green *mockAPI
 }
 
+// siteIngress returns an Ingress that routes NAME.example.com to the Service app.
 func siteIngress(name string) string {
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s},
   spec: {ingressClassName: headgate, rules: [{host: %[1]s.example.com,
@@ -80,6 +80,7 @@ func newPair(t *testing.T) *pair {
 	p.rollOut(p.blue, "blue")
 	p.rollOut(p.green, "green")
 	p.Preempt = true // host a gets the higher priority, and may take the VIP back from host b
+	// Prepare runs for each host before it starts.
 	p.Prepare = func(h *hosts.Host) {
 		product.Replace(t, h.Path("kubeconfig"), p.blue.kubeconfig())
 		p.appendConfig(h, "kubeconfig: "+h.Path("kubeconfig"))
@@ -139,6 +140,7 @@ func (p *pair) checkOwner(h *hosts.Host, body string) error {
 	return nil
 }
 
+// awaitOwner waits until the host holds the VIP, and a request to the VIP gets the given body.
 func (p *pair) awaitOwner(h *hosts.Host, body string) {
 	p.t.Helper()
 	began := time.Now()
@@ -175,7 +177,8 @@ func testMissedClusterShift(p *pair) {
 	p.a.StopVIP()
 	p.a.Stop()
 	p.addGreenCluster(p.b)
-	p.t.Log(p.b.Output("clusters", "shift", "green=100", "blue=0", "--force")) // it exits with 1, because a host is down
+	// Output runs a headgate command on the host. Unlike Run, it tolerates the exit code 1, which this command has because host a is down.
+	p.t.Log(p.b.Output("clusters", "shift", "green=100", "blue=0", "--force"))
 	p.awaitOwner(p.b, "green")
 	p.a.StartDaemon()
 	p.a.StartVIP()
@@ -186,11 +189,12 @@ func testMissedClusterShift(p *pair) {
 	p.awaitOwner(p.a, "green")
 }
 
-// Host a gets the kubeconfig of another cluster. It must refuse that file until an explicit reload, and then give up the VIP.
-// It gets the VIP back only when the administrator accepts the new cluster.
+// Host a gets the kubeconfig of another cluster. It must refuse that file until an explicit reload, and after the reload it must give up
+// the VIP. It gets the VIP back only when the administrator accepts the new cluster.
 func testWrongKubeconfig(p *pair) {
 	product.Replace(p.t, p.a.Path("kubeconfig"), p.green.kubeconfig())
 	p.a.Await(p.t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "names another cluster") })
+	// Host a must still follow the changes of blue.
 	p.rollOut(p.blue, "new")
 	p.awaitOwner(p.a, "new")
 
@@ -201,10 +205,11 @@ func testWrongKubeconfig(p *pair) {
 	// green has no Ingresses yet. The next call refuses to make green the group's cluster.
 	product.AwaitText(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.
-	p.blue.setFault(unavailable, p.b)
+	p.blue.setFault(unavailable, p.b) // Blue becomes unavailable to host b only.
 	p.awaitFact(p.b, grade.SourceUnreadable)
 	p.requireOwnerStays(p.b, "new")
 
+	// Once green has Ingresses, `headgate accept` makes it the group's cluster. Host b is then the one that reads the wrong cluster.
 	p.green.apply(siteIngresses()...)
 	product.AwaitText(p.t, "is now the group's", func() string { return p.a.Output("accept") })
 	p.awaitOwner(p.a, "green")
@@ -228,7 +233,7 @@ func testEmptyCluster(p *pair) {
 	p.awaitDegraded(p.b, health.RoutesMissing)
 	p.a.Stop()
 	p.awaitFact(p.a, grade.DaemonLost) // waits out the grace period for a daemon restart
-	p.a.LaunchDaemon()
+	p.a.LaunchDaemon()                 // starts the daemon without waiting until it is ready
 	p.awaitDegraded(p.a, health.DeletionHeld)
 	p.requireOwnerStays(p.a, "blue")
 }
@@ -252,12 +257,13 @@ func testTwoStaleHosts(p *pair) {
 	p.awaitOwner(p.a, "new")
 	p.blue.setFault(unavailable, p.a)
 	p.awaitFact(p.a, grade.SourceUnreadable)
+	// While host a is away, host b serves its older state.
 	p.a.StopVIP()
 	p.awaitOwner(p.b, "blue")
 	p.a.StartVIP()
 	p.awaitOwner(p.a, "new")
 
-	// Host a must also keep the VIP when it cannot reach most nodes, because the daemon of host b is stopped.
+	// Host a must keep the VIP even when it cannot reach most nodes, if the daemon of host b is stopped.
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
 	p.a.Stop() // the lab has no nodes, so the test takes the daemon's place and reports them as lost

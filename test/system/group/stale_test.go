@@ -22,13 +22,14 @@ func TestStaleHostGivesWay(t *testing.T) {
 	manifestsForPod := func(pod string) []string {
 		return []string{product.Service{Name: "moving"}.At(pod), ingress("moving", "moving")}
 	}
-	l.writeManifests("moving.yaml", manifestsForPod(l.pods[0])...)
+	l.writeManifests("moving.yaml", manifestsForPod(l.pods[0])...) // on both hosts
 	hasGrade := func(want grade.Grade) func(admin.Status) bool {
 		return func(s admin.Status) bool { return s.Grade.Grade == want }
 	}
 	staleHost.Await(t, "it is current", hasGrade(grade.Current))
 	l.MoveVIP(staleHost)
 
+	// Take the folder away from one host, and tell only the other host about the new pod.
 	product.Must(t, os.Rename(staleHost.Path("manifests"), staleHost.Path("away")))
 	currentHost.Write("moving.yaml", manifestsForPod(l.pods[1])...)
 	staleStatus := staleHost.Await(t, "it is stale", hasGrade(grade.Stale))

@@ -23,7 +23,6 @@ import (
 )
 
 // The gateway of these tests serves two applications: flood.Healthy, and flood.Hung, whose backend never responds.
-// startEdge(t, workers, extraConfig) starts it with workerConnections (512) connections per nginx worker.
 
 // Requests pile up at a backend that never responds, while the nginx worker has fewer file descriptors than proxy.workerConnections
 // needs. The proxy must start rejecting those requests before the descriptors run out, so that other Services keep working.
@@ -58,11 +57,11 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 func TestSlowUploadsOverHTTP2(t *testing.T) {
 	t.Parallel()
 	const openFiles = 2*workerConnections + 1024 // the worker's limit of file descriptors
-	const maxAcceptedUploads = openFiles / 2
+	const maxAcceptedUploads = openFiles / 2     // temporary files may take half of them
 	// 22 HTTP/2 connections with 100 streams each carry 2,200 uploads, which is more than the 2,048 file descriptors.
 	const sessions = 22
 	const streams = 100
-	gateway := startEdge(t, 1, "")
+	gateway := startEdge(t, 1, "")   // one nginx worker with 512 connections (workerConnections), and no further settings
 	halfBody := make([]byte, 20_000) // each upload sends only the first half of its body
 	var refused atomic.Int64
 	for range sessions {
@@ -83,6 +82,7 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 		mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 	}
 	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-maxAcceptedUploads })
+	// The neighbour must still be able to upload.
 	neighbour := gateway.client(flood.HTTP2, neighbourIP).NewSession()
 	defer neighbour.Close()
 	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(halfBody)), int64(len(halfBody))))

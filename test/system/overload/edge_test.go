@@ -22,11 +22,12 @@ func TestMain(m *testing.M) {
 const (
 	// workerConnections is the connection limit of each nginx worker.
 	workerConnections = 512
-	floodIP           = "127.0.0.7"
-	neighbourIP       = "127.0.0.8"
+	// The source addresses of the flooding clients and of the neighbour.
+	floodIP     = "127.0.0.7"
+	neighbourIP = "127.0.0.8"
 )
 
-// edge is a gateway with the two applications of a flood.Site: one is healthy, and the other never responds.
+// edge is a running gateway with two applications, whose backends are in site. One application is healthy, and the other never responds.
 type edge struct {
 	*product.Gateway
 	site *flood.Site
@@ -90,7 +91,7 @@ func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets
 	return func() {
 		t.Helper()
 		e.Write("new.yaml", flood.Application{Name: "new", Backend: e.site.HealthyAddress}.Manifests())
-		if now := e.Settle(t).Reloads; !maps.Equal(now, reloads) {
+		if now := e.Settle(t).Reloads; !maps.Equal(now, reloads) { // Settle waits until nginx serves the change.
 			t.Errorf("the reloads went from %v to %v", reloads, now)
 		}
 		mustGet(t, neighbour, "new")
@@ -105,12 +106,12 @@ func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets
 func (e edge) floodHungBackend(t *testing.T, client flood.Client, application string, requests int) {
 	t.Helper()
 	var flooder flood.Flood
-	// The same client serves as the neighbour, like two users behind one NAT address.
+	// The flooding client also acts as the neighbour, as if two users were behind one NAT address.
 	floodInBatches(t, client, requests, func(count int) { flooder.Request(t.Context(), client, application, count) })
 	product.Until(t, "each request waits or has a response", func() bool {
 		return e.site.Waiting.Load()+flooder.Shed.Load()+flooder.Failed.Load() >= int64(requests)
 	})
 	if flooder.Failed.Load() > 0 || flooder.Shed.Load() == 0 {
-		t.Errorf("%d requests got 503 with Retry-After, and %d failed otherwise", flooder.Shed.Load(), flooder.Failed.Load())
+		t.Errorf("%d requests got 503 with Retry-After, want some; %d failed otherwise, want none", flooder.Shed.Load(), flooder.Failed.Load())
 	}
 }

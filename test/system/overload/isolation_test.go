@@ -14,14 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests overload nginx from floodIP, and check that an unrelated client, the neighbour, is still served. They use these helpers:
-//
-//   - startEdge(t, workers, extraConfig) starts a gateway with workerConnections (512) connections per nginx worker. It serves two
-//     applications: flood.Healthy, and flood.Hung, whose backend never responds.
-//   - expectUndisturbed(t, client, n) opens n WebSockets and returns a check, which the tests defer. The check requires that the WebSockets
-//     still work, that a new route takes effect, and that nginx was not reloaded.
-//   - floodHungBackend(t, client, application, n) sends n requests. Some must be shed with 503, and all others must wait at the backend.
-//   - floodInBatches(t, neighbour, n, add) adds n flooding clients, eight at a time. The neighbour must be served after each batch.
+// These tests overload nginx from the address floodIP, and check that an unrelated client, the neighbour, is still served. Each nginx
+// worker has 512 connections (workerConnections). The gateway serves two applications: flood.Healthy, and flood.Hung, whose backend never
+// responds.
 
 // Requests to a backend that never responds would use up all of nginx's connections. The proxy must shed the excess requests and
 // report the Service, while the neighbour notices nothing.
@@ -39,10 +34,13 @@ func TestHungService(t *testing.T) {
 	} {
 		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
-			gateway := startEdge(t, tc.workers, "")
+			gateway := startEdge(t, tc.workers, "") // no further settings
+			// expectUndisturbed opens 5 WebSockets right here, and returns the check that is deferred. The check requires that the WebSockets still
+			// work, that a new route takes effect, and that nginx was not reloaded.
 			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
+			// Some of these requests must be shed with 503, and all others must wait at the backend.
 			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
-			halfOfCapacity := int64(tc.requests / 4)
+			halfOfCapacity := int64(tc.requests / 4) // tc.requests is twice the capacity
 			if waiting := gateway.site.Waiting.Load(); waiting < halfOfCapacity {
 				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
 			}
@@ -95,7 +93,7 @@ func TestSlowClients(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			gateway := startEdge(t, 1, "")
+			gateway := startEdge(t, 1, "") // one worker
 			neighbour := gateway.client(tc.protocol, neighbourIP)
 			defer gateway.expectUndisturbed(t, neighbour, 5)()
 			finishOlderRequest := beginRequest(t, gateway.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
@@ -105,10 +103,11 @@ func TestSlowClients(t *testing.T) {
 				slow.Protocol = flood.HTTP1 // use plain TCP to the HTTPS port, because the test writes the TLS bytes itself
 			}
 			var flooder flood.Flood
+			// floodInBatches adds the flooding clients eight at a time, and checks after each batch that the neighbour is served.
 			floodInBatches(t, neighbour, 2*workerConnections, func(count int) { flooder.Stall(t.Context(), slow, tc.sent, count) })
 			product.Until(t, "the excess connections are closed", func() bool { return flooder.Failed.Load() >= workerConnections })
-			finishOlderRequest("\r\n")
-			if tc.sent != "" { // nginx closes silent clients by itself
+			finishOlderRequest("\r\n") // ends the headers, and expects status 200
+			if tc.sent != "" {         // nginx closes silent clients by itself
 				product.AwaitText(t, "\nheadgate_proxy_overload_closed_total ", gateway.metrics)
 			}
 		})
@@ -135,6 +134,7 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	if handshakes < workerConnections*3/4 || handshakes > workerConnections*3/2 {
 		t.Errorf("%d of %d attempts got a handshake, want about as many as fit into the worker (%d)", handshakes, attempts, workerConnections)
 	}
+	// The client is not banned: a complete request from its address must still succeed.
 	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
 }
 
@@ -180,6 +180,7 @@ func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest 
 	}
 }
 
+// Each batch of slow clients comes from another IP address. floodInBatches checks after each batch that the neighbour is served.
 func TestSlowClientsFromManyAddresses(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")

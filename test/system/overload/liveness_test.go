@@ -24,7 +24,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	t.Parallel()
 	lab := hosts.New(t)
 	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", workerConnections)
-	// The site consists of backends on the test's own address (TestProcessIP), among them a healthy one and one that never responds (Hung).
+	// The site has two backends, which run in the test process: one is healthy (flood.Healthy), and one never responds (flood.Hung).
 	site := flood.NewSite(t, lab.Address(hosts.TestProcessIP).String())
 	pair := lab.Start(2, "") // two hosts that share the VIP, without extra settings
 	for _, host := range pair {
@@ -44,16 +44,17 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	checkUndisturbed := gateway.expectUndisturbed(t, client, webSockets)
 	defer checkUndisturbed()
 
+	// These requests must either wait at the backend, or be shed with 503.
 	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 
-	// The proxy reserves some connections that clients cannot take. To fill the worker completely, use them up through the control
-	// socket, whose connections the proxy never closes to make room.
+	// The proxy reserves some connections that clients cannot take. To fill the worker completely, use up these connections through the
+	// control socket. The proxy never closes connections to that socket to make room.
 	owner.SkipErrorLogCheck = true // tolerates the alert that nginx logs for each dropped connection
 	reloads := owner.Status(t).Reloads
 	filling, release := context.WithCancel(t.Context())
 	defer release()
 	socket := filepath.Join(owner.RuntimeDir, "proxy", "control.sock")
-	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
+	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true}) // the daemon's client for that socket
 	product.Until(t, "the worker is full", func() bool {
 		holdConnections(filling, socket)
 		_, err := control.State(t.Context())

@@ -202,8 +202,8 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 	for input, wantError := range map[string]string{
 		"ten;reboot":              `"ten;reboot" is not an address`,
 		"192.0.2.10, \"192.0.2.1": `is not an address`,
-		"192.0.2.10 192.0.2.10":   "192.0.2.10", // a duplicate
-		"127.0.0.1":               "127.0.0.1",
+		"192.0.2.10 192.0.2.10":   "192.0.2.10",        // a duplicate
+		"127.0.0.1":               "127.0.0.1",         // loopback
 		"１９２.0.2.10":              "is not an address", // full-width digits
 	} {
 		s.typeText(input + "\n")
@@ -221,6 +221,7 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 	s.expectOutput("is neither an address nor a DNS name")
 	s.expectOutput(peersPrompt)
 	s.typeText("192.0.2.12, edge3.example.com\n")
+	// init prints its next steps, among them the join command with the token.
 	s.expectOutput("Next:")
 	s.expectOutput("\nheadgate join headgate-join-1.")
 	s.expectExit(0)
@@ -229,7 +230,7 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 		fmt.Sprintf("kubeconfig: %q", filepath.Join(home, "one", "kubeconfig")))
 	if !strings.Contains(s.stdout.String(), "kind: ClusterRole\n") ||
 		strings.Contains(s.output.String()+s.stdout.String(), "very-secret-token") {
-		t.Errorf("the output lacks the roles, or contains the token:\n%s%s", s.stdout.String(), s.output.String())
+		t.Errorf("the output lacks the roles, or contains the kubeconfig's token:\n%s%s", s.stdout.String(), s.output.String())
 	}
 
 	joinToken := s.output.String()[strings.Index(s.output.String(), "headgate-join-1."):]

@@ -30,7 +30,7 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The text appears a second time when the screen refreshes.
+	// expectOutput waits for the next occurrence of a text. The second occurrence shows that the screen refreshes.
 	s.expectOutput("No requests")
 	s.expectOutput("No requests")
 	press("e") // switches to the view of errors
