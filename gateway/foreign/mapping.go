@@ -36,7 +36,7 @@ type Mappings struct {
 //   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
 //   - A foreign policy or filter: ForeignObject identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a
 //
-// policy.
+//     policy.
 //
 // Finding.Section limits a finding to one listener or rule.
 type Mapper struct {

@@ -61,7 +61,7 @@ func (c conf) writeExplainServers(w *writer) {
 //   - Usually, nginx takes the client IP from the PROXY protocol header.
 //   - If the real listeners take the client IP from X-Forwarded-For, `headgate explain` appends the simulated IP to that header. The server
 //
-// then inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
+//     then inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
 func (c conf) writeExplainClientIP(w *writer) {
 	if c.addressFromForwardedFor() {
 		for _, p := range c.settings.TrustedProxies {

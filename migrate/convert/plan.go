@@ -185,7 +185,7 @@ func (m *migration) planServices() {
 // patchServices applies the planned changes in m.Services, and returns changed copies of the input's Services. There are two cases:
 //   - A Service that the migration has generated is changed in m.Manifests. It needs no command in the plan, so it is removed from
 //
-// m.Services.
+//     m.Services.
 //   - A Service of the input is copied, and the copy is changed. The converted routes are later validated against these copies.
 func (m *migration) patchServices() (patchedCopies []framework.Map) {
 	for _, key := range m.servicesToChange() {

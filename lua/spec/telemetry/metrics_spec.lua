@@ -415,7 +415,7 @@ describe("metrics", function()
     end)
 
     it("keeps only as many local entries as there are active routes per second", function()
-    -- An entry holds a worker's local counts for one route. Each second, 10 new routes get requests, and must reuse the 10 entries.
+        -- An entry holds a worker's local counts for one route. Each second, 10 new routes get requests, and must reuse the 10 entries.
         local function entries()
             local n = #worker.entry_pool -- the pool of unused entries
             for _ in pairs(worker.entries) do

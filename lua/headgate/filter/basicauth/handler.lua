@@ -25,7 +25,7 @@ function _M.new(pdk)
             ngx.req.clear_header("Authorization")
             return false
         elseif r.explaining then -- a dry run by `headgate explain`; r:note() adds a line to its output, and sends no response
-        return r:note("the client must pass " .. (conf.password.digest and "digest" or "basic")
+            return r:note("the client must pass " .. (conf.password.digest and "digest" or "basic")
                 .. " authentication (auth-secret) or gets 401; explain does not check passwords")
         end
         local status, challenge = check(conf.password, r) -- the status is 200 for a valid password
