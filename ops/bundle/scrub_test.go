@@ -10,9 +10,9 @@ import (
 	"headgate/config"
 )
 
-// The scrubber removes secrets from the files of a support bundle. learnSecrets must tell it the content of each credential file that the
-// BGP and ACME settings name.
-func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
+// The scrubber removes secrets from the files of a support bundle. learnSecrets must give it the content of each credential file that
+// the configuration names.
+func TestCredentialsInConfiguredFilesAreScrubbed(t *testing.T) {
 	writeFile := func(content string) string {
 		path := filepath.Join(t.TempDir(), "credential")
 		if err := os.WriteFile(path, []byte(content+"\n"), 0o600); err != nil {
@@ -27,10 +27,15 @@ func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
 	c.ACME.DNS.CloudflareTokenFile = writeFile("\ufefffor-cloudflare") // Some editors write a byte order mark.
 	// The credentials file for acme.sh sets environment variables. One holds a secret, and the other names a file with a further secret.
 	c.ACME.DNS.AcmeSh.CredentialsFile = writeFile("export TOKEN='for-acme-sh'\nKEY_FILE=" + writeFile("in-key-file"))
-	textScrubber := newScrubber()
-	learnSecrets(textScrubber, c)
-	for _, secret := range []string{"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file"} {
-		if got := string(textScrubber.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
+	c.Tracing.HeadersFile = writeFile("X-Api-Key: for-tracing\nAuthorization: Bearer after-the-scheme")
+	const metricsKey = "bWV0cmljcyBsaXN0ZW5lciBrZXk="
+	c.Metrics.Remote.KeyFile = writeFile("-----BEGIN PRIVATE KEY-----\n" + metricsKey + "\n-----END PRIVATE KEY-----")
+	s := newScrubber()
+	learnSecrets(s, c)
+	for _, secret := range []string{
+		"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file", "for-tracing", "after-the-scheme", metricsKey,
+	} {
+		if got := string(s.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
 			t.Errorf("the scrubbed text %q still contains the secret", got)
 		}
 	}
