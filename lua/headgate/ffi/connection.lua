@@ -88,9 +88,10 @@ function _M.destination()
 end
 
 --- Turn on OpenSSL's read-ahead for this connection. Call this in the ClientHello phase, once it is clear that nginx terminates TLS itself.
--- Connections start without read-ahead, because TLS passthrough needs the bytes after the ClientHello to stay in the socket. But nginx
--- expects read-ahead. defer_read_ahead() takes care of both: it turns read-ahead on for this connection, and makes the listener's future
--- connections start without it.
+--
+-- With read-ahead, OpenSSL takes all available bytes from the socket. nginx expects that, but it breaks TLS passthrough, which needs the
+-- bytes after the ClientHello to stay in the socket. So a connection must start without read-ahead, and get it only here.
+-- defer_read_ahead() makes both settings: it turns read-ahead off for the listener's future connections, and on for this one.
 function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
@@ -110,18 +111,17 @@ end
 
 --- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client.
 function _M.require_valid_certificate()
-    -- OpenSSL passes its verdict (0 or 1) to a callback, whose result decides. ngx.ssl.verify_client has installed a callback that accepts
-    -- every client. A callback can only be replaced, not removed, so we need a C function that returns its argument. abs() does that for 0
-    -- and 1.
+    -- OpenSSL passes its verdict (1 for valid, 0 for invalid) to a callback, and accepts the client if the callback returns 1.
+    -- ngx.ssl.verify_client has installed a callback that always does. We want OpenSSL's verdict to stand, but a callback can only be
+    -- replaced, not removed. So we install libc's abs(), a ready-made C function that returns 0 for 0, and 1 for 1.
     local keep_verdict = C.abs
     C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_REQUIRED, keep_verdict)
 end
 
 --- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client.
--- The callback that ngx.ssl.verify_client installs also accepts every client. But it leaves signature errors in OpenSSL's error queue, and
--- nginx logs them as an alert.
 function _M.allow_invalid_certificate()
-    -- Our replacement callback accepts every certificate and clears the error queue.
+    -- The callback of ngx.ssl.verify_client accepts every client too. But it leaves signature errors in OpenSSL's error queue, and nginx
+    -- logs them as an alert. So replace it with our own C callback, which also clears that queue.
     C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_OPTIONAL, native.hooks().accept_any_certificate)
 end
 
@@ -173,6 +173,8 @@ function _M.verify_again(id, ca_bundle)
     local tls_state = connection.ssl[is_quic_build and 1 or 0]
     local ssl_object = tls_state[0]
     local session = C.SSL_get_session(ssl_object)
+    -- Verify the certificate as a handshake would. OpenSSL needs a "store context" with the client's certificate, the intermediate CAs that
+    -- the client has sent, and the trusted CAs.
     local store_context = C.X509_STORE_CTX_new()
     local initialized = false
     if store_context ~= nil then
@@ -198,7 +200,7 @@ end
 function _M.closed()
     if not layout_matches.connection then
         return false
-    elseif layout_matches.upstream and client_has_left(current_connection()) then
+    elseif layout_matches.upstream and client_has_left(current_connection()) then -- the check "upstream" covers the structs that this reads
         return true -- nginx has already noticed the close
     end
     -- nginx has not noticed a close, so ask the kernel, without waiting.

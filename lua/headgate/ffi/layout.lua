@@ -103,8 +103,8 @@ local function check_connection(r)
     if c == nil or c.data ~= r or c.fd ~= -1 then
         return false
     end
-    -- The connection must use the request's memory pool. An nginx that is built without the cache lacks the field r.cache, so all later
-    -- fields of the request move up by one word. The pool is then found in r.states, the field that we declare just before r.pool.
+    -- The connection must use the request's memory pool. We declare the request's fields in the order cache, upstream, states, pool. An
+    -- nginx that is built without the cache lacks the first of them, so its pool is one word earlier, where we declare r.states.
     local pool_if_built_without_cache = r.states
     local shares_pool = c.pool == r.pool or c.pool == pool_if_built_without_cache
     if c.pool == nil or not shares_pool then
@@ -147,8 +147,8 @@ local function events_fit(c)
     return timer_is_pending and timer.handler ~= nil and timer.log == C.ngx_cycle.log
 end
 
---- Let nginx create an upstream structure, and check the position of the log pointer in its peer. The fields after that pointer
--- are set only in a real request, so hooks.lua and response_buffering.lua verify them at each use.
+--- Let nginx create r.upstream, and check the position of the log pointer in r.upstream.peer, which describes the connection to the
+-- backend. The fields after that pointer are set only in a real request, so hooks.lua and response_buffering.lua verify them at each use.
 local function peer_fits(r)
     if r.upstream ~= nil then
         return false
@@ -174,8 +174,9 @@ local function check_upstream(r)
     return events_fit(r.connection) and peer_fits(r)
 end
 
--- Report whether `entry` points to the cache entry of the fake request, whose cache key is the empty string. An entry stores the MD5 of its
--- key twice in a row. header_start is the size of the cache file's header, plus the size of the line "KEY: " that follows it.
+-- Report whether `entry` points to the cache entry of the fake request, whose cache key is the empty string. Two things identify it. nginx
+-- stores the MD5 of the key in two adjacent fields. And header_start is the offset of the response headers in the cache file, which begins
+-- with a binary header and the line "KEY: <key>".
 local function is_entry_of_empty_key(entry)
     local both_hashes = MD5_OF_EMPTY_STRING:rep(2)
     return ffi.string(entry.key, #both_hashes) == both_hashes
@@ -245,8 +246,8 @@ local function measure_cycle(c)
     return nil
 end
 
--- Check the structures for HTTP/2 without TLS. Only old nginx versions need this, so we expect no QUIC and an unshifted cycle.
--- Then let nginx create a pool and an empty buffer, and check their fields.
+-- Check the structures that headgate needs to serve HTTP/2 without TLS (h2c). This check runs only on nginx versions that cannot do so
+-- themselves. We expect these old versions to have neither QUIC nor the longer log structure that shifts the cycle's fields.
 local function check_h2c(r)
     local cycle = C.ngx_cycle
     if not fits.variable or tail_offset ~= TAIL_OFFSET_WITHOUT_QUIC or not events_fit(r.connection) then
@@ -260,6 +261,7 @@ local function check_h2c(r)
     if shifted_cycle ~= cycle then -- the shift is not 0
         return false
     end
+    -- Let nginx create a pool and an empty buffer, and check their fields.
     local pool = C.headgate_create_pool(1024, cycle.log)
     if pool == nil then
         return false
@@ -294,8 +296,8 @@ local function check_overload(r)
     end
     local c = r.connection
     local cycle, slot = measure_cycle(c)
-    -- Overload protection will store a connection's Service in log.account, a field that it borrows from nginx's log structure. So nginx
-    -- must have left that field at 0.
+    -- Overload protection borrows a field of nginx's log structure, which we declare as `account`, to record which Service a connection
+    -- serves. nginx must have left that field at 0.
     if not cycle or c.log.account ~= 0 then
         return false
     end
@@ -360,7 +362,7 @@ local GROUPS = {
 }
 
 --- Run all checks.
--- @param request the fake request of the init_worker phase; the caller must already have started a timer
+-- @param request the fake request of the init_worker phase. The caller must already have started a timer, which events_fit() inspects.
 -- @tparam number version of nginx, as in ngx.config
 -- @treturn table maps the name of each mismatched group to a message for the user
 function _M.check(request, version)

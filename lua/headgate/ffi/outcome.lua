@@ -97,7 +97,8 @@ local function find_length_offset(r)
 end
 
 --- Locate the chain writer, which sends the request to the endpoint. We need it because it keeps pointing to the connection of the last try
--- even after nginx has closed that connection. The offset that we return is that of the word before it, pointer_to_writer.
+-- even after nginx has closed that connection. Our type WRITER begins one word before nginx's structure, with pointer_to_writer, and the
+-- result is the offset of that word.
 local function find_writer_offset(r)
     local words = cast(POINTERS, r.upstream)
     for offset = MIN_WRITER_OFFSET, MAX_WRITER_OFFSET do
@@ -111,8 +112,8 @@ local function find_writer_offset(r)
     return writer_offset
 end
 
---- Locate the pointer to the pipe, which is the structure through which nginx copies a buffered response. It is the first pointer after
--- the field `log`, which we recognize because it points to the log of the client's connection.
+--- Locate the field `pipe`. It is the first word after the field `log` that holds a pointer. `log` can be at two offsets, and we recognize
+-- it because it points to the log of the client's connection.
 local function find_pipe_offset(r)
     local words = cast(POINTERS, r.upstream)
     local log_offset = words[MIN_LOG_OFFSET] == r.connection.log and MIN_LOG_OFFSET or MAX_LOG_OFFSET
@@ -184,7 +185,8 @@ local function pipe_is_incomplete(r)
     return not ended_by_normal_close
 end
 
---- Report whether the response is certainly complete. Every request runs this quick test. If it returns false, is_incomplete() decides.
+--- Report whether the response is certainly complete. Every request runs this quick test. If it returns false, the caller asks
+-- is_incomplete(). That includes the first request, because only the slower functions search for length_offset.
 function _M.is_surely_complete()
     if not length_offset then
         return false
@@ -212,7 +214,8 @@ function _M.is_incomplete()
     if missing_bytes == 0 then
         return false
     end
-    -- For a buffered response, nginx counts down in the pipe instead, so missing_bytes is out of date.
+    -- missing_bytes is not 0, but that may mean nothing: for a buffered response, nginx counts down in the pipe, and does not update this
+    -- field.
     local buffered_is_incomplete = pipe_is_incomplete(r)
     if buffered_is_incomplete ~= nil then
         return buffered_is_incomplete
@@ -259,7 +262,7 @@ function _M.response_buffer_is_full()
     return buffer.start ~= nil and buffer.last == buffer.limit
 end
 
---- Have the request headers filled the last buffer that nginx allows them? Only for HTTP/1.
+--- Have the client's request headers filled the last buffer that nginx allows for them? This is meaningful only for HTTP/1.
 function _M.request_buffer_is_full()
     if not fits.upstream then
         return false

@@ -3,7 +3,8 @@
 --
 -- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters.
 
--- The value of $headgate_peer while a request holds a slot of the upstream's concurrency limit, but has no endpoint yet.
+-- An upstream may have a concurrency limit, and a request then needs one of its slots. The nginx variable $headgate_peer records that the
+-- request holds a slot, so that the slot is released when the request ends. ADMITTED is its value until an endpoint is picked.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").TUNNEL_POLICY_PREFIX
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
@@ -15,9 +16,9 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
---- Report whether the connection to the endpoint must be closed after this request. That is the case if the upstream limits the connections
--- of each endpoint, and this worker would otherwise keep more than its share open. `runtime` is the upstream's live state, with its limits
--- and counters.
+--- Report whether the connection to the endpoint must be closed after this request. If the upstream has a concurrency limit per endpoint,
+-- the workers divide the idle connections among them. For example, with a limit of 100 and 32 workers, each worker's share is 3. A
+-- connection beyond that share is not kept alive. `runtime` is the upstream's live state, with its limits and counters.
 local function is_single_use(runtime)
     return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
 end
@@ -27,8 +28,8 @@ local BODY_RETRY_AFTER = 5
 -- Passed to peers:finished() in place of an HTTP status, when the call only has to release a concurrency slot.
 local NO_STATUS = 0
 
---- Return a per-request copy of the route for a body of unknown length. route.policy is a string with the route's settings for the
--- balancer. The copy adds the body size limit to that string.
+--- Return a per-request copy of the route for a body of unknown length. The size of such a body is only known after nginx has read it, so
+-- the balancer has to enforce route.maxBody. The copy adds that limit to route.policy, the string with the balancer's settings.
 local function for_unknown_length(route)
     local policy = with_body_limit(route.policy, route.maxBody)
     return setmetatable({ policy = policy }, { __index = route })
@@ -49,6 +50,7 @@ function _M.new(context, deps)
     local body_length = context.variables.body_length
     local config = context.config
     -- A "profile" is a named nginx location with its own proxy settings. A route without a profile is served from "location /".
+    -- In some profiles, nginx.conf does not clear the forwarding headers that the client has sent, so Lua must do it.
     local profiles_keeping_client_headers = config.own_headers
     local state = context.state
     local handover = context.handover -- passes values to later nginx phases; handover.upstream() is nil until the request is dispatched
@@ -132,7 +134,8 @@ function _M.new(context, deps)
     -- `captures` holds the groups that the route's regular expression has matched in `path`.
     function self.forward(host, route, captures, path, scheme, stamp, r)
         local body_bytes = body_length() -- -1 if unknown
-        -- To save the jump to a named location, a route may serve bodies of up to route.inline bytes from "location /".
+        -- Jumping to a profile's location costs an internal redirect. If a route needs its profile only for large bodies, it normally stays
+        -- in "location /", and route.inline is the largest body that it may serve from there.
         if body_bytes ~= 0 and route.inline then
             if body_bytes < 0 or body_bytes > route.inline then
                 route = for_large_body(route) -- the same route, but served from its named location
@@ -150,11 +153,12 @@ function _M.new(context, deps)
         -- The upstream can be missing because of a race: the request matches a route to the Service v1, and then the daemon pushes a
         -- configuration that points the route to v2 and deletes v1.
         if not upstream and r then
-            -- The filters have already run, so use the deleted upstream's last state, except in a dry run by `headgate explain`.
+            -- The route's filters have already run, so the request cannot start over. Send it to the endpoints that the deleted upstream
+            -- last had. A dry run by `headgate explain` (r.explaining) does not do that.
             upstream = not r.explaining and upstreams:last(upstream_id)
         elseif not upstream then
-            -- Nothing has run yet, so match the request again if there is a newer state. This worker has to look for that state
-            -- itself, because it is only notified of a push once the push is complete.
+            -- No filter has run, so the request can start over with the newer configuration. This worker is only notified when a push is
+            -- complete, and the push may still be in progress, so ask for the newest state.
             state:refresh()
             if state:stamp() ~= stamp then
                 return self.route_again(scheme)
@@ -181,15 +185,17 @@ function _M.new(context, deps)
         if is_looping then
             return send_error(508, "loop-detected", nil, r)
         end
-        -- An nginx location that buffers bodies may have a copy that streams them. streaming_location names that copy, if this request uses
-        -- it. For a request with filters, guarded.lua has already made that choice.
-        local streaming_location = r and r.location_copy
+        -- If nginx normally buffers this route's bodies, it can still stream one of them, by using a copy of the location. streaming_suffix
+        -- selects that copy, for example "_streamed", and is nil for the normal location. For a request with filters, guarded.lua has
+        -- already made this choice.
+        local streaming_suffix = r and r.location_copy
         if body_bytes ~= 0 then
             if uploads and not r then
-                streaming_location = uploads.choose_copy(host, route, body_bytes)
+                streaming_suffix = uploads.choose_copy(host, route, body_bytes)
             end
-            -- A streamed body counts towards the limit on concurrent uploads. A buffered body needs disk space.
-            local streamed = streaming_location or config.streaming[route.profile or ""]
+            -- A body is streamed in such a copy, and in the profiles that always stream. It then counts towards the limit on concurrent
+            -- uploads. A buffered body needs disk space instead.
+            local streamed = streaming_suffix or config.streaming[route.profile or ""]
             if streamed then
                 local admitted = not uploads or uploads.admit_streamed(route, body_bytes)
                 if not admitted then
@@ -208,6 +214,7 @@ function _M.new(context, deps)
             if rejected then
                 return
             elseif route.rewrite and upstream.runtime.has_concurrency_limit then
+                -- The path rewrite below may fail, and end the request while it holds a slot.
                 release_unless_dispatched(upstream_id)
             end
         end
@@ -223,23 +230,25 @@ function _M.new(context, deps)
         -- The headers are "plain" if none of them needs special handling. For example, an Upgrade header makes this false.
         local has_plain_headers = r and r.has_plain_headers
         if not r then
-            -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known headers, except
-            -- behind a trusted proxy and in some profiles.
+            -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known ones, except in some
+            -- profiles, and except if trusted proxies are configured. In that last case, `scheme` is "forwarded" instead of "http" or
+            -- "https".
             local may_be_behind_proxy = scheme == "forwarded"
             local cleared_by_nginx = not may_be_behind_proxy and not profiles_keeping_client_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
             write_head(not sends_connection_close and has_plain_headers) -- "Connection: close" also needs special handling
         end
-        -- Count a protocol upgrade, such as a WebSocket, in the metrics. A request with plain headers cannot be one. A restarted request
-        -- that has been dispatched before has already been counted.
+        -- If the request is a protocol upgrade, such as a WebSocket, track_upgrade() counts it in the metrics. Skip the call for plain
+        -- headers, which rule out an upgrade. Also skip it if X-Accel-Redirect has restarted the request, because its first dispatch has
+        -- counted it.
         if metrics and not has_plain_headers and not handover.upstream() then
             metrics:track_upgrade()
         end
         if body_bytes < 0 and route.maxBody then
             route = for_unknown_length(route)
         end
-        local policy = route.policy -- the settings for the balancer, such as timeouts, encoded as a string
+        local policy = route.policy -- the balancer's settings, such as timeouts, encoded as a string; this is not an EdgePolicy
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
         local is_gateway_api_route = host.listener -- only the hosts of a Gateway have a listener
         if is_gateway_api_route then
@@ -251,7 +260,7 @@ function _M.new(context, deps)
                 policy = TUNNEL_POLICY_PREFIX .. (policy or "")
             end
         end
-        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, streaming_location)
+        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, streaming_suffix)
     end
 
     --- Send a request that failed with r.status to another upstream, for example to fetch an error page.
@@ -274,7 +283,7 @@ function _M.new(context, deps)
         if not wait_for_admission(upstream) then
             return false
         end
-        -- The empty route and the nil policy keep the original route's settings from applying.
+        -- Pass an empty route, and nil for the balancer's settings, so that the original route's settings do not apply.
         dispatch({}, upstream, upstream_id, target, r, nil, is_single_use(upstream.runtime))
         return true
     end

@@ -1,7 +1,7 @@
 --- Limits the disk space of buffered request bodies. A request reserves space before its body is read, and releases it when it ends.
 -- In this file, a "host" is a virtual host, such as shop.test. Each host may use only a share of the space that the other hosts leave free,
 -- so that one host cannot take everything. For example, if other hosts use 500 of 1000 MiB, a host may reserve 4/5 of the remaining 500
--- MiB. uploads.lua streams the bodies that do not fit. The counters are in KiB, and are shared between the workers.
+-- MiB. A body that does not fit is streamed to the backend if its route allows that (see uploads.lua), and is rejected otherwise.
 --
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
 -- little or no space is read from the backend only as fast as the client takes it.
@@ -26,12 +26,11 @@ local KIB = 1024
 _M.SMALL = 64 * KIB
 -- A body up to this size is assumed to fit into the memory buffer, and to need no file.
 local IN_MEMORY_BYTES = KIB
--- Temporary files get half of a worker's file descriptors, and connections the other half. One host
--- may use most of the files that the other hosts leave free.
+-- Temporary files get half of a worker's file descriptors, and connections the other half.
 local FILES_SHARE = 1 / 2
+-- A host's share of the temporary files that the other hosts leave free.
 local HOST_FILES_SHARE = 4 / 5
--- The reservation for a body of unknown length. Most are small; a longer one is counted as it grows
--- (growing_bodies.lua).
+-- A body of unknown length first reserves 1 MiB, because most are small. If it gets longer, grow() extends the reservation.
 local UNKNOWN_LENGTH_BYTES = KIB * KIB
 -- A host's share of the space that other hosts leave free. Bodies that can be streamed instead get
 -- less, so that they leave room for those that cannot.
@@ -41,8 +40,12 @@ local STREAMABLE_SHARE = 1 / 2
 -- would get 80 + 16 + 3.2 + 0.6 = 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
--- Keys of the shared counters. "bodies" counts all uploads and responses, and "responses" only the responses. Uploads are also counted
--- in "bodies/HOST" and "uploads/NAMESPACE", and responses in "responses/NAMESPACE".
+-- The reserved space is counted in KiB, in counters that all workers share. These are their keys:
+--   "bodies"               all uploads (request bodies) and responses
+--   "bodies/HOST"          the uploads to one host
+--   "uploads/NAMESPACE"    the uploads to one namespace
+--   "responses"            all responses
+--   "responses/NAMESPACE"  the responses of one namespace
 local ALL, RESPONSES = "bodies", "responses"
 local NAMESPACE_PREFIX = "uploads/"
 -- A response of unknown length gets this part of the available space. Most need far less.
@@ -81,9 +84,9 @@ function _M.new(deps)
         request_key = deps.place,
         can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
-        -- The reservations of uploads. Each of these tables is indexed by the request key. They hold the reserved size, the three counters
-        -- that include it, and whether the body has outgrown the available space. Parallel tables avoid allocating a table for each
-        -- request.
+        -- The reservations of uploads, in parallel tables that are indexed by the request key. That avoids allocating a table for each
+        -- request. reserved_kib has the size of a reservation, and the next three tables have the shared counters to which it was added.
+        -- `outgrown` is true if the body was aborted because it has outgrown the available space.
         reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, outgrown = {},
         response_reservations = {}, -- by request key
         -- This worker's contribution to each counter.
@@ -122,7 +125,7 @@ local function update_largest_user(self, key, counter)
     end
 end
 
---- Does a host or a namespace use more than a share of the space that the others leave free?
+--- Report whether a host or a namespace, whose usage is in own_counter, uses more than `share` of the space that the others leave free.
 local function exceeds_share(self, total_counter, own_counter, share)
     self.counters:fence() -- a memory barrier, so that two workers that reserve at the same time see each other
     local used = sum(self, own_counter)
@@ -130,7 +133,7 @@ local function exceeds_share(self, total_counter, own_counter, share)
     return used > (self.space_kib - others) * share
 end
 
---- Count the bytes received so far of a body of unknown length.
+--- Extend the reservation of a body of unknown length to the `bytes` received so far. `complete` is true if that is the whole body.
 -- @treturn boolean false if the body no longer fits
 local function grow(self, request_key, bytes, complete)
     local kib = ceil(bytes / KIB)
@@ -173,7 +176,7 @@ function _M:lacked_room()
     return self.outgrown[self.request_key()]
 end
 
---- Reserve a file descriptor for the current body. The limit on connections does not cover these,
+--- Reserve a file descriptor for the temporary file of the current body. The limit on connections does not bound the number of these files,
 -- because a single HTTP/2 connection can carry over a hundred slow uploads.
 -- @treturn boolean false if the host has used up its share
 local function reserve_file(self, host)
@@ -243,8 +246,8 @@ local function reserve_space(self, host, length, share, route)
     return true
 end
 
---- Return the size limit for a body. That is the route's own limit (max_bytes) if it has one. Otherwise it is the default limit, but only
--- if the route has the default nginx settings (profile is nil).
+--- Return the size limit for a body. That is the route's own limit (max_bytes) if it has one. Otherwise the default limit applies, but only
+-- in the default nginx location (profile is nil). A route with a profile has a location of its own, whose limit is not known here.
 -- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
     if max_bytes then
@@ -260,7 +263,7 @@ end
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil max_bytes the route's limit for a body
 -- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, which has the default limit
--- @tparam table|nil route the body counts towards the namespace of its backend
+-- @tparam table|nil route the request's route; the body also counts towards the namespace of the route's backend
 -- @treturn boolean false if there is no space
 function _M:reserve(host, length, max_bytes, profile, route)
     max_bytes = size_limit(self, max_bytes, profile)
@@ -304,8 +307,8 @@ local function release_response(self, request_key)
     end
 end
 
---- Reserve space for the temporary file of the current response. All responses together get half of the space, so that uploads always find
--- room. One namespace gets at most half of the responses' part.
+--- Reserve space for the temporary file of the current response. The budget for all responses together is half of the space, so that
+-- uploads always find room.
 -- @tparam string namespace of the backend
 -- @tparam number max_bytes the largest file that the route allows
 -- @tparam number|nil length of the response, if it is known
@@ -330,7 +333,7 @@ function _M:reserve_response(namespace, max_bytes, length)
     local used_by_others = used_by_responses - used_by_namespace
     local namespace_limit = (response_budget - used_by_others) / 2
     local free_in_total = self.space_kib - sum(self, total_counter) -- takes uploads into account too
-    local available = min(namespace_limit - used_by_namespace, free_in_total / 2)
+    local available = min(namespace_limit - used_by_namespace, free_in_total / 2) -- never take more than half of what is free
     local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
     local kib = floor(min(wanted, available, max_bytes / KIB))
     if kib * KIB < _M.SMALL then

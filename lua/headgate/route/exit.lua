@@ -4,8 +4,10 @@
 -- A "check" is a filter that can reject a request, such as a login. A policy may exempt requests from its checks with an `except`
 -- list. For example, a request for /public skips the login. If a filter then changes the path to /admin, permits() stops it.
 --
--- The checks run as a list of steps (access.lua). r.step is the step that the request r has reached: nil before the first check,
--- and access.PASSED after the last. r.exemptions maps each policy that has exempted the request to the matching entry of its list.
+-- The checks run as a list of steps (access.lua). These fields of the request `r` say what has happened to it:
+--   r.step         the step that it has reached: nil before the first check, and access.PASSED after the last
+--   r.exemptions   maps each policy that has exempted it to the matching entry of that policy's `except` list; nil if there is none
+--   r.exempt_path  set if such an entry has a path: the path that the backend was going to receive when the exemption was granted
 --
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
@@ -18,9 +20,9 @@ local _M = {}
 
 local NONE = {}
 
--- The outer checks are those configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. step.owner is a
--- number that says in which of these places a step was configured. The steps run in ascending order of that number, and the route's
--- own steps (access.ROUTE) come last. So a request that has reached a step of the route has passed the outer checks.
+-- The "outer checks" are those configured above the route. step.owner is the level at which a step was configured: 1 for headgate.yaml, 2
+-- for the Gateway, 3 for the ListenerSet, and 4 (access.ROUTE) for the route. The steps run in that order, and access.PASSED has an
+-- infinite level. So a request that has reached level 4 or higher has passed the outer checks.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
@@ -28,9 +30,10 @@ end
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
 local function exemptions_still_apply(r)
     local path = targets.final_path(r)
-    -- r.exempt_path is the backend path for which the exemptions were granted. A plugin is trusted to choose any other path.
+    -- The exemptions were granted for r.exempt_path. They also cover a path that a plugin has set, because plugins are trusted.
     local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
-    -- The request stays exempt from a policy if the entry that exempted it still matches, or if the policy exempts the new path too.
+    -- The request stays exempt from a policy if the entry that exempted it still matches, or if another entry of the policy's `except` list
+    -- matches the changed request. plan.exceptions_by_policy has those lists.
     for policy, exception in pairs(r.exemptions) do
         local path_still_matches = path_is_approved or not exception.path -- An entry without a path matches any path.
         local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
@@ -42,8 +45,8 @@ local function exemptions_still_apply(r)
     return true
 end
 
---- Report whether the client would also be allowed to request this path of a protected Service directly. For example, a public
--- route must not serve /admin as its error page if the route for /admin requires a login.
+--- Report whether the client would also be allowed to request `path` from the upstream directly. For example, a public route must not serve
+-- /admin as its error page if the route for /admin requires a login.
 local function could_request_directly(r, upstream_id, path)
     -- The client has skipped the checks of these policies, so each of them must exempt the other path too.
     for policy in pairs(r.exemptions or NONE) do
@@ -55,7 +58,8 @@ local function could_request_directly(r, upstream_id, path)
     if not direct_route then
         return true -- No route serves that path, so no check protects it.
     end
-    -- The checks of that route matter only if it leads to the same Service. If the route is unavailable, fail closed and assume so.
+    -- direct_route is the route that a client's own request for the path would take. Its checks matter only if it leads to the same Service
+    -- as the error page. If direct_route is closed (`unavailable` is true), fail closed and assume that it does.
     local may_have_same_service = direct_route.unavailable == true
     if not may_have_same_service and direct_route.backend then
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
@@ -82,7 +86,8 @@ function RULES.copy(r, destination)
     elseif not r.exempt_path then
         return true
     end
-    -- The request has skipped checks because of its path. If the copy goes to another path, no skipped policy may protect that path.
+    -- The request has skipped some policies because of its path. Suppose that /public is exempt, and the mirror's target is /admin on the
+    -- same Service. The copy would then reach /admin without a login. So if the copy has another path, no skipped policy may protect it.
     local path = targets.decoded_path(tostring(destination.target))
     if path == r.exempt_path then
         return true
@@ -99,12 +104,13 @@ end
 --- The gateway fetches an error page from a Service, and sends it to the client.
 function RULES.error_page(r, destination)
     if destination.protected then
-        -- The page comes from a protected Service. Allow it only if the request has reached its backend (r.forwarded),
-        -- and the client could have requested the page directly.
+        -- The page comes from a Service that some route protects with checks. Allow it only if the request has passed all its own checks
+        -- and was sent to its backend (r.forwarded), and if the client could have requested the page directly.
         return r.forwarded and r.step == access.PASSED
             and could_request_directly(r, destination.id, targets.decoded_path(destination.target))
     end
-    -- A client that an outer check has rejected must not reach a Service that the route's author has chosen.
+    -- The administrator's own error backend may serve anybody. Any other Service was chosen by the route's author, and must not get a
+    -- request that an outer check has rejected.
     return destination.of_administrator or passed_outer_checks(r)
 end
 

@@ -1,19 +1,19 @@
---- The retry budget of an upstream. It limits retries to a share of the requests, plus a minimum
--- per second, so that they cannot multiply an overload. With the default of 20 %, each request
--- earns a credit of 0.2, and each retry costs 1.
+--- The retry budget of an upstream. It limits retries, so that they cannot multiply an overload. A retry is paid from one of two sources:
+--   - The credit. With the default budget of 20 %, each request earns a credit of 0.2, and each retry costs 1.
+--   - The minimum: a few retries per second (3 by default) that are allowed even if there is no credit.
 --
 -- A retry takes two steps, because nginx must know before a try whether another try may follow:
 --   1. Before the try, the budget promises a retry: began() does so for a request's first try, and promise() for later tries.
 --   2. If the try fails, spend() pays for the retry.
 --
 -- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
--- timeout. None of them has paid yet, so a credit for a few retries would let all of them get a promise. To prevent that, each promise
--- reserves its expected cost while more tries fail than the budget covers. For example, if half of the recent promises led to a retry,
+-- timeout. None of them has paid yet, so a credit for just one retry would get all of them a promise. To prevent that, a promise reserves
+-- its expected cost whenever the failure rate is above the budget's percentage. For example, if half of the recent promises led to a retry,
 -- each new promise reserves a credit of 0.5.
 --
--- All workers use one account in shared memory. They update it without a lock, so an update is lost now and then. The error does not
--- add up, because the credit is capped every second. While nothing is retried, the account is inactive: every request is promised
--- a retry, and each worker only counts its own requests.
+-- The credit and the counts are kept in an "account" in shared memory. All workers update it without a lock, so an update is lost now and
+-- then. The error does not add up, because the credit is capped every second. While nothing is retried, the account is inactive: every
+-- request is promised a retry, and each worker counts its requests privately, without writing to the account.
 local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
@@ -41,7 +41,8 @@ local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
 -- The account becomes inactive when its count of recent retries has decayed below this value.
 local NEGLIGIBLE_RETRIES = 0.01
--- The failure rate is estimated from at least this many promises, so that one failure is not 100 %.
+-- The failure rate is the recent retries divided by the recent promises. The divisor is at least MIN_SAMPLE, so that one promise followed
+-- by one retry counts as 10 %, and not as 100 %.
 local MIN_SAMPLE = 10
 
 --- The budget's name in shared memory. The shared state of an endpoint has a key such as "shop/web/80|10.0.0.1:8080". The budget
@@ -108,8 +109,9 @@ local function earn(self, requests)
     account.free_credit = account.free_credit + self.credit_per_request * requests
 end
 
---- Move the account to the current second, and report the requests that this worker has counted while the account was inactive.
--- Credit cannot be saved up for long, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100 requests.
+--- Move the account to the current second, and add the requests that this worker has counted privately while the account was inactive. The
+-- account keeps only about one second's worth of credit, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100
+-- requests.
 local function catch_up(self)
     local account = self.account
     local now = self.deps.now()
@@ -145,13 +147,13 @@ function _M:promise()
     if self.unlimited or not account.active then
         return true
     end
-    -- The expected cost of a promise is the probability that it leads to a retry. While each request earns at least that much,
-    -- the credit cannot run out, and nothing is reserved.
+    -- The expected cost of a promise is the probability that it leads to a retry. Reserve that cost only if it exceeds what a request
+    -- earns. For example, with a budget of 20 %, a failure rate of 0.1 reserves nothing, because the credit grows faster than retries use
+    -- it up. A failure rate of 0.5 reserves 0.5.
     local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
     local cost = failure_rate > self.credit_per_request and failure_rate or 0
-    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
-    -- The used part of the minimum is the larger of minimum_reserved and minimum_spent. Their sum would be too high, because a retry
-    -- that was first promised and then made appears in both.
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was first promised and then
+    -- made counts in both minimum_reserved and minimum_spent. So the used part of the minimum is the larger of the two, and not their sum.
     if account.free_credit >= 1 then
         account.free_credit = account.free_credit - cost
         account.reserved_credit = account.reserved_credit + cost

@@ -1,11 +1,13 @@
 --- Balances an upstream whose peers (endpoints) are in several Kubernetes clusters (model.Clusters). For each request, it first
 -- chooses a cluster, and then one of that cluster's peers by the upstream's algorithm.
 --
--- A cluster is unused (in_use is false) if it has weight 0 and is no standby, for example before or after a migration. It then gets only
--- its existing sticky sessions, and test requests, which select a cluster with the header Headgate-Cluster.
+-- A cluster is "unused" (in_use is false) if it has the weight 0 and is not a standby, which is a backup for the other clusters. That is
+-- the case before or after a migration, for example. An unused cluster gets only two kinds of requests: those of its existing sticky
+-- sessions, and "test requests", which select a cluster with the header Headgate-Cluster.
 --
--- The balancer phase does not know about clusters. attach() replaces the algorithm and the affinity
--- of such an upstream, so all other upstreams pay nothing for this feature.
+-- The balancer phase does not know about clusters. It only calls an upstream's algorithm, which picks a peer for a new client, and its
+-- affinity, which keeps a client on the same peer. attach() replaces both with versions that choose a cluster first. So upstreams with a
+-- single cluster pay nothing for this feature.
 --
 -- A cluster (runtime/clusters.lua) has a `name`, the flag `in_use`, its lists of `ready` and `draining` peers, and `size`, which
 -- is the number of its peers. Each peer refers to its cluster as peer.cluster.
@@ -35,15 +37,16 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- Tell reachable_peer_count(), further down, that this request's session is in an unused cluster. The flag in ngx.ctx says so.
-        -- ngx.ctx is slow to read, so the flag in self lets that function skip it on upstreams where this has never happened.
+        -- This request may use its session's peer, although the cluster is unused. reachable_peer_count() below must count that peer, so
+        -- flag the request in ngx.ctx. Reading ngx.ctx is slow, so also flag the upstream (self). That function then reads ngx.ctx only for
+        -- upstreams that have had such a request.
         self.saw_session_in_unused_cluster = true
         self.ngx.ctx.headgate_session_in_unused_cluster = true
     end
 end
 
---- Pick the peer for a client's request. This is the interface of an affinity (affinity.lua). ctx holds the constraints of the choice,
--- such as the peers that were already tried. pick_by_algorithm serves clients without a session.
+--- Pick the peer for a client's request. The balancer calls this method as the upstream's affinity (affinity.lua). ctx holds the
+-- constraints of the choice, such as the peers that were already tried. pick_by_algorithm picks for a client without a session.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster.size == 0 then
@@ -60,9 +63,8 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     return peer
 end
 
---- Report whether a request may go to the peer of its session, and record the request if so. It may, unless it is a test request for
--- another cluster. This is for routes with session persistence (policy/tries.lua). They store the peer in a token of their own, and
--- so do not call pick().
+--- Report whether a request may go to the peer of its session, and record the request if so. Only a test request for another cluster may
+-- not. policy/tries.lua calls this instead of pick() on a route with session persistence, where the client's token already names the peer.
 function _M:resume_session(peer)
     local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster ~= peer.cluster then
@@ -73,17 +75,18 @@ function _M:resume_session(peer)
     return true
 end
 
---- Return how many peers the current request can try. Peers in an unused cluster count only for a test request or a sticky session.
--- That matters because other modules take a count of 0 to mean that the upstream is unavailable. Suppose that all pods of a canary
--- are in an unused cluster. If they counted, the canary would look available, and would get requests that no peer may serve.
+--- Return how many peers the current request can try. Other modules take a count of 0 to mean that the upstream is unavailable, so the
+-- peers in unused clusters must be left out. Suppose that all pods of a canary are in an unused cluster. If they counted, the canary would
+-- look available, and would get requests that no peer may serve. Only test requests and sticky sessions can reach such peers, so only for
+-- them can the count be higher than peers_in_use, the number of peers in all other clusters.
 local function reachable_peer_count(self)
     if self.ngx.get_phase() == "timer" then -- a timer has no request, and therefore no header and no session
         return self.peers_in_use
     end
     local test_cluster = self:requested_test_cluster()
     if test_cluster then
-        -- The header never lowers the count. Suppose that this upstream is an authentication server without pods in the tested cluster.
-        -- It must still look available, because the test request has to be authenticated like any other.
+        -- Do not return just test_cluster.size, which may be 0. Suppose that this upstream is an authentication server without pods in the
+        -- tested cluster. It must still look available, because the test request has to be authenticated like any other.
         return math.max(self.peers_in_use, test_cluster.size)
     end
     -- A session in an unused cluster can reach one more peer: its own.
@@ -127,7 +130,8 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         -- Hash rings for sticky sessions are built on first use, and faster from an earlier ring. Pass on the old cluster's rings,
         -- or, if it never built any, the rings that it had inherited.
         cluster.earlier_rings = old.rings or old.earlier_rings
-        -- A ring refers to its peers, and they refer to their cluster. Cut this chain, or all past versions would stay in memory.
+        -- Keep old versions from piling up in memory. The inherited rings refer to their peers, and these to the cluster `old`. If `old`
+        -- kept its own inherited rings, they would lead to the version before it, and so on.
         old.earlier_rings = nil
         self.by_name[cluster.name] = cluster
         if cluster.in_use then
@@ -137,9 +141,9 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
     -- `choice` chooses the cluster and the peer for a new client. `sticky` first checks whether the client has a session.
     self.choice = choice.new(upstream, previous_state.choice, deps)
     self.sticky = sticky.new(config, upstream, self.choice, previous_state.sticky, deps)
-    self.jar = self.sticky.jar -- the canary filter reads the sticky cookie through upstream.affinity.jar
+    self.jar = self.sticky.jar -- reads and writes the sticky cookie; the canary filter uses it as upstream.affinity.jar
 
-    -- Failures of test requests must not eject peers.
+    -- The runtime, which ejects failing peers, calls is_test() so that it can ignore the failures of test requests.
     upstream.runtime.is_test = function() return self:requested_test_cluster() ~= nil end
     -- The balancer finds this object in two roles: as the upstream's clusters, and as its affinity, whose pick() it calls.
     upstream.clusters = self

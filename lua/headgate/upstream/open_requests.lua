@@ -3,7 +3,8 @@
 --
 -- * If a request has no response yet, report its peer to hang_detector.lua.
 -- * If the response of an HTTPRoute is a stream, such as a watch without a Content-Length, extend its read timeout.
--- * If the client has left during the response, abort the response. nginx does that itself, except for upstreams with a concurrency limit.
+-- * If the client has left during the response, abort the response. nginx normally does that itself. But for an upstream with a
+--   concurrency limit, nginx is told to ignore a client that leaves, so that the request counts against the limit until the peer responds.
 local download = require "headgate.ffi.download"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
@@ -11,10 +12,11 @@ local timer_scan = require "headgate.upstream.timer_scan"
 
 local _M = {}
 
-local SUSPECT_AFTER_MS = 1000
+local SUSPECT_AFTER_MS = 1000 -- a peer that has not responded after this time is reported to the hang detector
 -- The idle timeout of a stream. It equals the idle timeout of a WebSocket (balancer.lua).
 local STREAM_TIMEOUT_MS = 3600 * 1000
--- The read timeout of a stream whose client has left. On a route with a cache, nginx may keep reading such a stream.
+-- The read timeout of a stream whose client has left. On a route with a cache, nginx may keep reading such a stream, and must not wait an
+-- hour for more data.
 local ABANDONED_TIMEOUT_MS = 60 * 1000
 
 --- Report whether a response is a stream. Server-sent events always are.
@@ -34,13 +36,13 @@ end
 --   peers          the load balancer's state, with one "runtime" table for each upstream; see peers.lua
 --   hang_detector  see hang_detector.lua
 --   sleep          ngx.sleep
---   limited        whether some nginx locations ignore a client that disconnects; see route/limited.lua
+--   limited        true if some upstream has a concurrency limit, so that the third job is needed; see route/limited.lua
 -- @treturn table with tick() and drain()
 function _M.new(deps)
     local upstream_id_by_request = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
-    -- The requests whose read timeout may be extended, also by memory address (`request_key` below). An entry starts as a string,
-    -- the route's rule for is_stream(). Once the response has turned out to be a stream, the entry becomes a number: the read
-    -- deadline that extend_stream() has last set.
+    -- The requests of HTTPRoutes, whose read timeout may be extended, also by memory address (`request_key` below). The router sets an
+    -- entry to "events" or "unsized", which is the stream_rule for is_stream(). If the response turns out to be a stream, extend_stream()
+    -- replaces that string with a number, the read deadline that it has last set. Otherwise it deletes the entry.
     local streams = deps.handover.long_streams
     local self = {}
 
@@ -71,8 +73,8 @@ function _M.new(deps)
         end
     end
 
-    --- Do the three jobs from the top of this file for a batch of requests. Return whether any of the requests is a stream, or may still
-    -- become one.
+    --- Do the three jobs from the top of this file for a batch of requests. Return true if any of the requests is a stream, or may still
+    -- become one. drain() uses that result.
     local function inspect(request_keys)
         local any_stream = false
         for _, request_key in ipairs(request_keys) do

@@ -54,8 +54,9 @@ local function varies_safely(response)
         end
         varies_on_encoding = varies_on_encoding or name == "accept-encoding"
     end
-    -- Suppose that the client accepts gzip, and the backend sends gzip without "Vary: Accept-Encoding". nginx would then also serve
-    -- the compressed response to clients that cannot decode it.
+    -- Suppose that the client accepts gzip, and the backend sends gzip without "Vary: Accept-Encoding". nginx would then also serve the
+    -- compressed response to clients that cannot decode it. But if the client did not ask for the encoding, the backend evidently sends it
+    -- regardless, so the cache changes nothing.
     local encoding = response.content_encoding and lower(response.content_encoding)
     local client_chose_encoding = encoding and find(lower(response.accept_encoding or ""), encoding, 1, true)
     return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not client_chose_encoding)
@@ -72,7 +73,8 @@ local function explicit_lifetime(directives, response, now)
     if response.revalidated then
         return response.expires - date -- the response gets its whole original lifetime again
     end
-    -- Both the Date and the Age header tell when the response was generated. The later time gives the shorter, safer lifetime.
+    -- The lifetime runs from the time at which the response was generated until Expires. Date gives that time, and so does `now` minus Age.
+    -- If they disagree, the later time gives the shorter, safer lifetime.
     local generated_at = max(date, now - response.age)
     return response.expires - generated_at
 end

@@ -1,15 +1,17 @@
 --- The response cache filter (cache.Filter in Go). It computes the cache key and drives nginx's proxy_cache. nginx looks the key up
 -- after all filters have run, so access control also applies to cache hits.
 --
--- hooks.build prepares a route's settings once. A request then passes through these hooks:
+-- hooks.build prepares a route's settings `conf` once. A request `r` then passes through these hooks:
 --   arrived   before any filter has changed the request: creates its cache state
 --   ready     after all filters: computes the key, and calls cache.begin to make nginx look it up
 --   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
+--   error     only if an error page is sent: calls cache.resume (see below)
 --   log       at the end: cleans up
 --
--- Without a cache, the load balancer is told a request's upstream in advance. But a request that the cache answers never needs the
--- backend. So cache.begin hides the upstream from the balancer, which asks for it only after a cache miss. When the response arrives,
--- cache.resume makes the upstream visible again, so that the log phase attributes the request to that upstream.
+-- nginx does not tell Lua when a lookup has missed. It just runs the load balancer. To learn of that moment, cache.begin hides the ID of
+-- the request's upstream, which the balancer normally reads. After a miss, the balancer finds no ID, and has to ask the cache module for
+-- it. After a hit, nobody asks. So this filter calls cache.resume to put the ID back, and the log phase can count the request for its
+-- upstream.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -32,7 +34,8 @@ local LOCATION_HEADERS = { "Location", "Content-Location" }
 
 local packed = ffi.new("uint32_t[1]")
 
---- Return the shared dict key for a URL's hash. The hash is packed as 4 bytes, because formatting it would cost more than the lookup.
+--- Return the key under which the shared dict has a URL's state, such as whether it was invalidated. The URL's hash is packed as 4 bytes,
+-- because formatting it as text would cost more than the lookup.
 local function url_key(namespace, hash)
     packed[0] = hash
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
@@ -88,7 +91,8 @@ function _M.new(pdk)
     local increment_batched = new_batched_counter(pdk.later)
     local hooks = {}
 
-    -- Runs when nginx has refreshed a stale entry in the background. If the backend has responded, decide whether to store the result.
+    -- Runs when nginx has tried to refresh a stale entry in the background. If the backend has responded, decide whether to store the
+    -- result. `lookup` is the cache state of the client's request; see hooks.arrived.
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
         if FROM_CACHE[cache_status] == false then
@@ -115,7 +119,8 @@ function _M.new(pdk)
     function hooks.arrived(conf, r)
         r.cache = {
             conf = conf,
-            -- If filters may change the headers, save the original ones, because the changes become part of the key.
+            -- If filters may change the headers, save those that the client has sent. The key builder compares them with the final headers,
+            -- and adds the differences to the key, such as an X-User that a filter has set.
             original_headers = conf.filters_may_change_request and client_headers(r),
             url = false, variant = false, cache_only = false, error_page_statuses = false, -- set by start_lookup
             upstream_id = false, upstream_is_hidden = false, -- set by cache.begin
@@ -146,10 +151,11 @@ function _M.new(pdk)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end
-        -- One URL can have several variants, for example one per user. If the request needs no special variant, the URL identifies it.
+        -- One URL can have several cached variants, for example one per user. `variant` is a hash that identifies this one, or "" if the
+        -- response depends only on the URL and the route. The URL's key then serves as the identifier.
         lookup.variant = variant == "" and lookup.url or variant
         lookup.error_page_statuses = r.intercepts -- the set of statuses whose responses are replaced by an error page
-        -- A URL bypasses the cache for a while after a response that could not be stored.
+        -- After a response that could not be stored, the requests for that variant bypass the cache for a while. admits() is false then.
         local use_cache, generation = response_store.admits(lookup)
         if use_cache then
             cache.begin(lookup, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
@@ -166,14 +172,14 @@ function _M.new(pdk)
         end
         local uses_cache = start_lookup(conf, r, r.cache)
         if not uses_cache then
-            -- Turn proxy_cache off explicitly, because an earlier route of this request may have turned it on.
+            -- Turn proxy_cache off explicitly. If the request has been rewritten to this route, its previous route may have turned it on.
             ngx.var.hg_cache = "off"
             -- If there is no backend either, respond with 503. Otherwise, the request goes on to the backend.
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
 
-    -- Runs before an error page is sent.
+    -- Runs before an error page is sent. Put back the upstream's ID, in case cache.begin has hidden it.
     function hooks.error(_, r)
         if r.cache then
             cache.resume(r.cache)
@@ -200,10 +206,10 @@ function _M.new(pdk)
     local function handle_backend_response(conf, r, cache_status)
         local lookup = r.cache
         local stored = false
-        -- response_store examines the response to a cacheable request in two cases:
+        -- Pass the response of a cacheable request to response_store in two cases:
         --   - nginx has looked the key up, and reports a cache status. The response may then be stored.
-        --   - The request has bypassed the cache. If its response could have been stored, the next request for the URL uses the
-        --     cache again.
+        --   - The request has bypassed the cache, because an earlier response could not be stored. If this response is storable,
+        --     response_store ends the bypass, so that the next request uses the cache again.
         local is_cacheable_request = lookup.variant -- start_lookup sets it only for a cacheable request
         local bypassed_cache = not lookup.upstream_id -- only cache.begin sets it
         if is_cacheable_request and (cache_status or bypassed_cache) then
@@ -211,7 +217,8 @@ function _M.new(pdk)
         elseif lookup.is_write and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
-        -- Turn buffering off, unless the route asks for it (conf.buffered) or the response is written to or read from the cache.
+        -- Turn buffering off, unless the route asks for it (conf.buffered), or the response is being stored. It also stays on after
+        -- REVALIDATED, when the backend has sent 304 and nginx reads the body from the cache.
         local needs_buffering = stored or conf.buffered or cache_status == "REVALIDATED"
         if not needs_buffering and cache.works() then
             cache.stream()
@@ -229,8 +236,9 @@ function _M.new(pdk)
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
         elseif lookup.cache_only then
-            -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so it gets a dummy
+            -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so the balancer gives it a dummy
             -- server that responds with 503. If the route expects TLS, the handshake with that server can fail, and nginx reports 502.
+            -- Change that to 503 too.
             if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
                 r:set_reason(r.no_backend_reason)

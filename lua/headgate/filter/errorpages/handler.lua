@@ -1,6 +1,9 @@
 --- Implements the annotations custom-http-errors and default-backend (errorpages.Filter in Go). The upstream conf.upstream serves the error
--- pages for the statuses in conf.statuses. conf.standby is true if that upstream comes from default-backend. It then also serves the
--- route's requests while the route's backend has no endpoints. As in ingress-nginx, headers such as X-Code describe the error to it.
+-- pages for the statuses in conf.statuses. As in ingress-nginx, headers such as X-Code describe the error to that upstream.
+--
+-- conf.upstream is either the Service in the annotation default-backend, or the errorBackend from the administrator's configuration.
+-- conf.standby is true in the first case. The Service is then also a standby: it serves the route's ordinary requests while the route's own
+-- backend has no endpoints.
 --
 -- The gateway calls these hooks with the filter's settings `conf` and, except for build, the request `r` (see docs/internals/pdk.md):
 --   build   once, before the settings are first used
@@ -28,8 +31,9 @@ function _M.statuses(text)
 end
 
 --- A `header` hook that restores the real status of a response. nginx reports 502 whenever the balancer gives up, even if the status should
--- be 504 because of a timeout. A separate error handler normally corrects that. This hook covers the nginx locations that lack the handler,
--- because they intercept backend errors, but neither 502 nor 504 (see writeErrorPages in gateway/nginxconf).
+-- be 504 because of a timeout. Most nginx locations correct that with an `error_page 502` directive. But in a location with
+-- proxy_intercept_errors, the directive would also replace a backend's own 502. Such a location relies on this hook instead, unless it has
+-- a custom page for 502 or 504 (see writeErrorPages in gateway/nginxconf).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)
@@ -72,8 +76,8 @@ function _M.new(pdk)
         if not conf.standby or not id then
             return
         end
-        -- Use the standby upstream if the route's Service does not exist (conf.missing) or has no endpoints, provided that the standby
-        -- has endpoints itself. r:upstream returns nil for an upstream without endpoints.
+        -- Use the standby upstream if the route's Service does not exist (conf.missing) or has no endpoints, provided that the standby has
+        -- endpoints itself. r:upstream(id) returns nil for an upstream without endpoints.
         local backend_unavailable = conf.missing or not r:upstream(id)
         if backend_unavailable and conf.upstream and r:upstream(conf.upstream) then
             r.backend = conf.upstream
@@ -100,8 +104,7 @@ function _M.new(pdk)
             -- conf.guarded means that some route protects the Service of conf.upstream with access control. Such a Service must not receive
             -- a request that the gateway has denied.
             protected = conf.guarded,
-            -- If conf.standby is false, conf.upstream is the errorBackend from the administrator's configuration. That backend may serve
-            -- its pages without any access checks.
+            -- of_administrator is true for the administrator's errorBackend, which may serve its pages without any access checks.
             of_administrator = not conf.standby,
         })
     end

@@ -19,8 +19,8 @@ local ANY_STATUS = 0
 -- How long a worker reuses a result without reading the shared dict again.
 local WORKER_CACHE_TTL = 1 -- seconds
 
--- These headers are left out of the key, because they vary between one client's requests and do not identify a user. Any other header
--- may hold a credential.
+-- The key includes all request headers except these, because any header may hold a credential. These headers vary between the requests of
+-- one client, and do not identify a user.
 local IGNORED_HEADERS = {}
 for name in gmatch([[
     accept accept-encoding accept-language cache-control pragma priority purpose referer
@@ -74,8 +74,9 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- Scratch tables for write_headers, which are reused to avoid allocations. For each header name, they form a linked list of the indexes
--- at which it occurs, from the last to the first. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
+-- write_headers sorts the headers by name, and must then find the values of each name again, even if a name is repeated. These tables let
+-- it do so, and are reused to avoid allocations. last_index maps a name to its last header, and previous_index leads from there to the
+-- earlier headers of that name. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
 --   names = { "a", "b", "a" }
 --   last_index = { a = 2, b = 1 }
 --   previous_index[2] = 0, and previous_index[0] = END_OF_LIST
@@ -114,17 +115,19 @@ local function identifies_user(name)
     return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
---- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different
--- credentials never share a key. The user's template adds further variables, and decides whether one result covers several paths:
+--- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different credentials
+-- never share a key. The user also configures a template with further variables. If the template has a credential, a variable that
+-- identifies the user, it decides whether one result covers several paths:
 --   "${http_authorization}"        one result for all paths
 --   "${http_authorization}${uri}"  one result for each path
 --   "${remote_addr}"               one result for each URL, because the template has no credential
 -- @tparam table settings
 --   key: the template, such as "${http_authorization}"
---   scope: a hash of the settings, with which every key starts. The template's literal text is part of it, and is not written again.
+--   scope: a hash of the settings, with which every key starts. The hash covers the template's literal text, so only the template's
+--     variables have to be written.
 -- @tparam function write_target writes the path and query of the auth-url
--- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
--- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
+-- @treturn function function(buffer, r). It returns false if the request must not be cached. That is the case if the template has
+--   credentials but all of them are empty, or if the request selects a Kubernetes cluster for testing with the header Headgate-Cluster.
 function _M.key_writer(settings, write_target)
     -- part_writers[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
     local part_writers, is_credential = {}, {}

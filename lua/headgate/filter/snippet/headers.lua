@@ -84,12 +84,13 @@ function _M.set_input_header(r, rule)
         return
     end
     for _, name in ipairs(matching_names(rule, ngx.req.get_headers, ALSO_LOOKALIKES)) do
-        -- An authentication policy may pass the user's identity to the backend in a header, such as X-User.
-        -- A client must not forge that header, and neither must a snippet.
+        -- An authentication policy may pass the user's identity to the backend in a header, such as X-User. A client must not forge that
+        -- header, and neither must a snippet. identity_setter returns "policy" for such a header.
         local is_set_by_policy = identity_setter(r.route, lower(name)) == "policy"
         if not is_set_by_policy then
             set_request_header(r, name, value)
-            -- The snippet reads variables such as $http_x_debug from copies that it saved earlier, so update the copy too.
+            -- When the snippet reads a variable such as $http_x_debug, it first looks in r.snippet.values, which may hold a copy of the old
+            -- value. So store the new value there too.
             r.snippet.values[header_variable(name)] = value or ""
         end
     end
@@ -102,9 +103,9 @@ function _M.set_proxy_header(r, rule)
         set_request_header(r, rule.name, value)
         return
     end
-    -- rule.variable is set if nginx.conf has its own `proxy_set_header NAME $variable` for this header. That directive would
-    -- overwrite our value, so the rule changes the variable instead. For a new snippet, the variable may not exist until nginx has
-    -- reloaded.
+    -- For some headers, nginx.conf has its own directive `proxy_set_header NAME $variable`, which would overwrite a header that we set
+    -- here. rule.variable names that variable, and we set it instead. If the snippet is new, the variable may not exist until nginx has
+    -- reloaded, and the rule has no effect until then.
     local variable_exists = r.get(rule.variable)
     if variable_exists and meets_request_conditions(r, rule) then
         ngx.var[rule.variable] = value or ""

@@ -35,8 +35,8 @@ local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its r
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
--- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly. The Lua wrappers end in tail calls,
--- which LuaJIT cannot compile. Returning a local variable avoids such a tail call here.
+-- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly, because LuaJIT cannot compile the tail calls
+-- in which those Lua wrappers end. For the same reason, both functions store their result in a variable before they return it.
 
 --- Return the wall-clock seconds since the current request began.
 local function request_age()
@@ -51,8 +51,9 @@ local function request_start()
     return seconds
 end
 
--- The metrics of a route or an upstream are stored under one string, which is called its label. The metrics module drops the metrics of
--- deleted routes and upstreams. It finds them with is_label_in_use below, which needs the next two helpers.
+-- The metrics of a route or an upstream are stored under one string, which is called its label. For example, a route's label
+-- "shop.example.com\nshop/web\nweb\n80" has its hostname, its Ingress, and the name and port of its Service. The metrics module calls
+-- is_label_in_use below to find the metrics of deleted routes and upstreams, and drops them. The next two functions are its helpers.
 
 --- has_gateway_route(hostname, label) reports whether a route with this label exists on any listener of a Gateway.
 local has_gateway_route = gateway_hosts.label_finder({
@@ -92,14 +93,14 @@ local request_metrics = metrics.new({
     numbers = variables, -- reads nginx variables as numbers
     fields = request_fields, -- reads values directly from nginx's request struct
     handover = handover, age = request_age, peers = peer_registry, exists = is_label_in_use,
-    -- Receives the request counts of each second.
+    -- `traffic` passes each route's latest counts to the daemon, for the dashboard and `headgate top`.
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = yield,
 })
 
 --- Report whether this host has recently run out of source ports for connections to a peer (backend address) of the current request.
 local function lacks_source_port(address)
-    local upstream_state = peer_registry.runtimes[handover.upstream() or ""]
+    local upstream_state = peer_registry.runtimes[handover.upstream() or ""] -- handover.upstream() is the ID of the request's upstream
     local peer = upstream_state and peers_by_address(upstream_state)[address]
     -- When a connect finds no free port, no_ports_until is set to a time in the near future.
     return peer and monotonic_now() < (peer.no_ports_until or 0)

@@ -31,7 +31,7 @@ local state = core.state -- this worker's view of the configuration that the dae
 local variables = core.variables -- fast access to nginx variables through the FFI
 local peer_registry = balancing.peers -- the runtime state of the backend endpoints
 local upstreams = balancing.upstreams
-local retry_detector = balancing.spare_try -- finds out whether nginx retries by itself after a dropped keepalive connection
+local retry_detector = balancing.spare_try -- tests whether this nginx build retries a request whose keepalive connection was dropped
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
@@ -39,8 +39,9 @@ local trace_ids = telemetry.trace_ids
 local _M = {}
 
 local peers_dict = ngx.shared.headgate_peers -- shared memory; this file uses it only for the time of the last cleanup
--- A number that grows with each reload of nginx. Workers publish it, so that older workers can tell that they have been replaced.
-local reload_number = config.load
+-- The load number counts how often nginx has loaded nginx.conf. For example, it is 1 after the start and 2 after the first reload. Each
+-- worker publishes its number in shared memory. An old worker that sees a higher number there knows that it has been replaced.
+local own_load_number = config.load
 
 -- Tunes the garbage collector. `built` returns how many configuration objects this worker has decoded so far.
 local gc_tuner = heap.new({
@@ -74,7 +75,8 @@ local function clean_shared_memory()
     local is_worker_alive = siblings.new(io.open)
     counters:reap(worker_report.pid, is_worker_alive)
     core.stores:sweep() -- the filters' key-value stores
-    -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
+    -- An upgrade from release 0.3 leaves that release's OpenID Connect logouts in the dict headgate_logins. Copy them to their own store,
+    -- once: safe_add succeeds only for the first caller.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
     if is_first_time then
         logout.import_old_logouts(ngx.shared.headgate_logins, core.stores)
@@ -92,9 +94,10 @@ local function tick()
             certificates.preloader.tick() -- parses certificates before any client asks for them
         end
     end
-    load_number.make_current(meta_dict, reload_number) -- publishes this worker's reload number, unless a higher one is published
-    -- Drop deleted objects from this worker's caches. The peer registry searches for removed upstreams only if it is passed a function that
-    -- checks them. That search is needed only after a deletion, so pass nil otherwise.
+    load_number.make_current(meta_dict, own_load_number) -- publishes our number, unless a higher one is published
+    -- Forget the objects that the daemon has deleted. state:sweep() drops them from this worker's caches, and reports whether anything was
+    -- deleted. peer_registry:sweep() has other periodic work too, so it always runs. If it gets the function keep_or_evict_upstream, it
+    -- also checks whether each upstream still exists, which is only needed after a deletion.
     local saw_deletion = state:sweep()
     local check_upstream = saw_deletion and keep_or_evict_upstream or nil
     peer_registry:sweep(check_upstream, state.yield)
@@ -107,10 +110,11 @@ local function on_timer(is_exiting)
     if not is_exiting then
         tick()
     elseif config.http3 then
-        quic.leave() -- leaves the UDP listeners to the new workers
+        quic.leave() -- stops reading from the UDP listeners, so that the new workers get the packets
     end
     worker_report:write()
-    -- Flush failure reports before the metrics, because the daemon fetches the reports only after it sees new counts.
+    -- Flush the reports of failed requests before the metrics. The daemon fetches the reports when it sees the failure counts rise, so the
+    -- reports must be there by then.
     if telemetry.failure_reports then
         telemetry.failure_reports.flush()
     end
@@ -133,20 +137,22 @@ end
 
 --- The init_worker_by_lua handler. It initializes the worker and starts its timers.
 function _M.start()
-    -- Identify this worker in its status report. Register it, so that a crash can be told from an orderly exit.
+    -- Identify this worker in its status report.
     worker_report.pid = ngx.worker.pid()
     worker_report.generation = config.generation -- a hash of the nginx.conf with which this worker was started
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
-        worker_report.on_leave = crashes.register(meta_dict, ngx.worker.id(), reload_number, monotonic_now())
+        -- register() sets a marker, and returns the function that removes it. The report calls that function at an orderly exit. So a
+        -- marker that is left behind reveals a crash.
+        worker_report.on_leave = crashes.register(meta_dict, ngx.worker.id(), own_load_number, monotonic_now())
     end
     metrics.pid = worker_report.pid
     -- Seed the generators, so that each worker produces different values.
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     request_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
-    -- Publish this worker's reload number, both in the shared dict and in the shared counters.
-    load_number.make_current(meta_dict, reload_number)
-    counters:set_load(reload_number)
+    -- Publish the load number in two places: in the shared dict, and in the shared counters, where it can be read without a lock.
+    load_number.make_current(meta_dict, own_load_number)
+    counters:set_load(own_load_number)
     -- Each worker needs a slot in the shared counters. The slots of dead workers can be reused.
     local is_worker_alive = siblings.new(io.open)
     local has_slot = counters:claim(worker_report.pid, is_worker_alive)

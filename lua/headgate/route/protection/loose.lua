@@ -1,5 +1,6 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
--- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
+-- route that way, so a request for "/Admin/" could bypass the checks of "/admin". With the setting guardLoosePaths, the proxy therefore
+-- also considers the checks of the rules that this file finds. A rule is one path of an Ingress or of a Gateway API route.
 --
 -- The router's indexes are case-sensitive. So we first respell the path in the letter case of the host's rules ("/ADMIN/x" becomes
 -- "/admin/x"), and then let the router match each spelling. We repeat both steps with the trailing slash added or removed.
@@ -35,7 +36,8 @@ end
 
 --- Append to `results` each spelling of the path that a rule of the host would match, the most specific first.
 -- For example, with a rule for "/admin", the path "/ADMIN/x" yields "/admin/x".
--- @treturn boolean|nil true if one of these rules has no further conditions, so that less specific rules cannot win
+-- @treturn boolean true if one of the rules that were found is unconditional, which means that it takes every request for its path. Less
+-- specific rules cannot win against it, so the caller can stop searching.
 local function add_spellings(host, path, results)
     local lower_path = lower(path)
     local has_unconditional_rule = false
@@ -46,15 +48,15 @@ local function add_spellings(host, path, results)
         for _, rule_path in ipairs(rule_paths) do
             results[#results + 1] = rule_path .. sub(path, length + 1)
             local rule = host[index[rule_path]]
-            -- A rule does not take every request for its path if it also tests headers, the method or the query (in the function
-            -- rule.meets_conditions), or if it has delegated some paths to other namespaces.
+            -- A rule is conditional in two cases. It may also test the headers, the method or the query (rule.meets_conditions is that
+            -- test). Or it may leave some paths below its own to other namespaces, such as /blog below "/" (rule.delegated_paths).
             if not rule.meets_conditions and not rule.delegated_paths then
                 has_unconditional_rule = true
             end
         end
     end
-    -- A placeholder stands in for an invalid rule, and rejects the requests that the rule may have been meant to protect. We do not look
-    -- it up in an index, but test whether the path begins with the placeholder's path.
+    -- If a rule's match is invalid, such as the regex "/admin/(", a "placeholder" rule rejects all requests that it may have been meant to
+    -- protect. Placeholders are not in the indexes, so compare the start of the path with each of them.
     for _, position in ipairs(host.placeholders or NONE) do
         local rule_path = host[position].path
         if sub(lower_path, 1, #rule_path) == lower(rule_path) then
@@ -63,9 +65,11 @@ local function add_spellings(host, path, results)
     end
     -- An index set has the indexes `exact` and `prefix`, and the `lengths` of the prefixes, the longest first.
     local index_sets
-    if host.paths.rules then -- Only a Gateway API host has this field. Such a host holds its indexes itself.
+    if host.paths.rules then -- Only a Gateway API host has this field. Its indexes are host.exact and host.prefix.
         index_sets = { host }
-    else -- an Ingress host has a second set for the paths that a regex can outrank
+    else
+        -- An Ingress host has two sets. `outrankable` has the paths that can lose against a more specific regex, as the prefix "/api" does
+        -- against "/api/v[12]". It is nil if there are no such paths.
         index_sets = { host.paths, host.paths.outrankable }
     end
     for _, index_set in ipairs(index_sets) do
@@ -80,7 +84,8 @@ local function add_spellings(host, path, results)
     return has_unconditional_rule
 end
 
---- Make the regex of a path ignore letter case, by replacing "(?-i)" with "(?i)".
+--- Make the regex of a path ignore letter case. Path regexes run with the option "i", and those that must be case-sensitive turn it off
+-- with "(?-i)". So it is enough to replace that marker with "(?i)".
 function _M.caseless(pattern)
     return (gsub(pattern, "%(%?%-i%)", "(?i)"))
 end
@@ -100,11 +105,11 @@ function _M.new(router)
     local re_find = ignoring_case(router.re_find)
     local caseless_router = router:with_regexes(re_find, ignoring_case(router.re_match))
 
-    -- Return the path itself, followed by its spellings in the letter case of the rules. The search ends at the first host that has a rule
-    -- without further conditions.
+    -- Return the path itself, followed by its spellings in the letter case of the rules.
     local function spellings(host, path)
         local results = { path }
-        -- The chain is the host itself and the less specific hosts to which its requests can fall back.
+        -- The chain is the host itself and the less specific hosts to which its requests can fall back, such as *.example.com. No request
+        -- falls back past an unconditional rule, so the search ends at the first host in which it finds one.
         for _, chain_host in ipairs(router:chain(host)) do
             if add_spellings(chain_host, path, results) then
                 break
@@ -113,10 +118,10 @@ function _M.new(router)
         return results
     end
 
-    --- Report whether a rule matches only because the path's trailing slash was toggled. `rule` is known to match the toggled path, and
-    -- `path` is the original. For example, take a request for "/admin/". The exact rule "/admin" matches only the toggled path, so the
-    -- result is true. The prefix "/" matches "/admin/" too, so the result is false: the router has already weighed that rule against
-    -- strict_rule.
+    --- `rule` matches the request's path once its trailing slash is toggled. Report whether that adds anything, because the router has not
+    -- already considered the rule for the original `path`. For example, take a request for "/admin/". The exact rule "/admin" matches only
+    -- the toggled path, so the result is true. The prefix "/" matches "/admin/" too, so the result is false: the router has already chosen
+    -- between that rule and strict_rule, the rule that serves the request.
     local function matches_only_toggled(rule, path, strict_rule)
         if rule.type == "exact" then
             return true -- an exact rule matches only one form

@@ -104,13 +104,13 @@ function _M:pick(ctx, excluded)
     return draw_by_scan(self, ctx, excluded)
 end
 
---- Draw the second candidate for the algorithms p2c and ewma, which then compare it with `first`. A peer in slow start is idle and would
--- win most comparisons, so it is sometimes dropped here. For example, with a share of 0.2 against a first candidate that is not in slow
--- start, it takes part in only 20 % of the comparisons.
+--- Draw the second candidate for the algorithms p2c and ewma, which then take the less loaded of `first` and this candidate. A peer in slow
+-- start is nearly idle, so it would win most comparisons and get too much traffic. Therefore it is sometimes dropped after it has been
+-- drawn. For example, with a share of 0.2, it is kept only 20 % of the time, if `first` is not in slow start.
 -- @treturn table|nil the second candidate; nil if `first` wins without a comparison
 function _M:challenger(ctx, first)
     local second = self:pick(ctx, first)
-    -- The second peer is kept with the probability second.share / first.share.
+    -- Keep the second peer with the probability second.share / first.share. So it is always kept if `first` has an even smaller share.
     if second and second.share and self.random() * (first.share or 1) >= second.share then
         return nil
     end

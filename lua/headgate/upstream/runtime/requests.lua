@@ -1,11 +1,12 @@
 --- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
 -- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
 --
--- A request's "mark" is the value of $headgate_peer. It records which in-flight counts include the request, and so must be
--- decremented when a try or the whole request ends:
+-- A request can be included in two counts of requests in flight. It is in the upstream's count once it has been "admitted", which means
+-- that it has passed the upstream's concurrency limit. It is in a peer's count during a "try", which is one attempt to send it to that
+-- peer. The request's "mark", the value of $headgate_peer, records which counts must be decremented when a try or the request ends:
 --   ""              none
---   "+"             the count for the upstream's concurrency limit
---   "10.0.0.1:80"   the count of that peer
+--   "+"             the upstream's count
+--   "10.0.0.1:80"   the count of the peer with that address
 --   "+10.0.0.1:80"  both
 -- When the balancer gives up on a request, it appends a suffix that ends in "-", such as "t-" after a timeout. nginx.conf chooses the
 -- status of the error response by that suffix.
@@ -47,7 +48,7 @@ _M.NO_HTTP = NO_HTTP
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
 -- @treturn boolean false if the peer is at its limit. The peer is then marked as full, so that it is not picked again.
 function runtime:enter(peer)
-    if not self.counts_per_peer then
+    if not self.counts_per_peer then -- nothing needs the counts of this upstream's peers
         return true
     end
     local counters = self.registry.counters
@@ -92,9 +93,9 @@ end
 
 --- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive.
 --
--- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and
--- 32 workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the
--- worst case: all admitted requests that have no peer yet, including this one, go to the same peer.
+-- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and 32
+-- workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the worst
+-- case, in which this request and all other admitted requests that have no peer yet go to the same peer.
 function runtime:exceeds_keepalive_share()
     local share = self.keepalive_share
     if share >= self.peer_limit then -- the concurrency limit already keeps the worker within its share
@@ -114,9 +115,9 @@ function runtime:exceeds_keepalive_share()
     return false
 end
 
---- Count the first try of a request. nginx must know before a try whether another try may follow. So the retry budget promises a
--- retry in advance, and is charged only when the retry happens. self.budget is false until the upstream's first retry creates
--- it, and every request is promised a retry until then.
+--- Count the first try of a request. The retry budget limits retries to a percentage of the requests. nginx must know before a try whether
+-- another try may follow, so the budget promises a retry in advance, and is charged only when the retry happens. The budget is created at
+-- the upstream's first retry. Until then, self.budget is false, and every request is promised a retry.
 -- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
@@ -154,7 +155,7 @@ function runtime:retry(is_exempt)
 end
 
 --- @tparam string|nil address
--- @treturn boolean whether the address is no longer a peer of the upstream
+-- @treturn boolean whether the peer with this address has been removed from the upstream. This is unrelated to leave().
 function runtime:has_left(address)
     local peer = peers_by_address(self)[address or ""]
     return not peer or peer.gone == true
@@ -189,7 +190,7 @@ end
 --- Report whether a try counts as a failure of the peer: either its status is configured as a failure, or there were no
 -- response headers, because the connection failed or timed out.
 local function is_failure(self, status, header_time)
-    local statuses = self.ejection.statuses
+    local statuses = self.ejection.statuses -- self.ejection has the settings that say when a peer is ejected
     if statuses and statuses[status] then
         return true
     end
@@ -211,19 +212,19 @@ function runtime:eject(peer, reason)
     eject_locally(self, peer, ejected_until)
 end
 
--- Add to a peer's consecutive failures in all workers, and eject it at the threshold.
+-- Add to a peer's consecutive failures in all workers, and eject it at the threshold. An ejected peer is not picked for a while.
 local function count_failure(self, peer)
     if self.ejection.off or peer.ejected_until then
         return
     end
-    self:set_watched(peer, true) -- from now on, count_success reports the peer's successes, which end the series of failures
+    self:set_watched(peer, true) -- makes count_success report the peer's next success, which ends the series of failures
     local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- Count a failure of a PAUSED peer. The hang detector gives a peer that does not respond to its probes one of two states:
+--- Count a failure of a PAUSED peer. If a peer does not respond to probes, the hang detector ejects it, and sets peer.silence:
 --   PAUSED  at first. The peer gets only the requests of its sticky sessions, in the hope that it recovers.
 --   HUNG    if it stays silent. The peer loses its sticky sessions too.
 -- If even connecting to a PAUSED peer keeps failing, there is no point in waiting, so this function makes it HUNG at once.
@@ -239,9 +240,9 @@ local function count_failure_of_paused(self, peer)
     end
 end
 
---- Count a failed try of a client's request, unless it is a test request. A test request uses a header to select the Kubernetes
--- cluster that serves it. That cluster may still be half-built, and ejections would keep traffic away from it for minutes after
--- it was repaired.
+--- Count a failed try of a client's request, unless it is a test request, which uses a header to select the Kubernetes cluster that serves
+-- it. The tested cluster may still be half-built. If its peers were ejected for that, real traffic would stay away from them for minutes
+-- after the cluster was repaired.
 local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
@@ -280,7 +281,8 @@ function runtime:mark(peer, mark)
 end
 
 --- Record a failed try when nginx asks for another peer.
--- @tparam string|nil address the peer that has failed; nil if no peer is at fault
+-- @tparam string|nil address the peer to blame for the failure; nil if no peer is at fault. The count that is decremented is always
+--   the one that the mark names.
 -- @tparam number status the try's status
 -- @tparam string header_time $upstream_header_time
 -- @tparam string mark the request's current mark
@@ -312,7 +314,8 @@ local function count_success(self, peer, header_age)
     local registry = self.registry
     local key = key_of(self, peer)
     registry.ejections:record_success(key)
-    -- Tell the hang detector once that the peer still responds to clients.
+    -- If the hang detector is probing the peer, it has set must_report_response. Tell it once that the peer still responds to clients. The
+    -- log phase of a long download may run minutes after the headers arrived, and such old headers prove nothing.
     if peer.must_report_response and header_age < RECENT_SECONDS then
         peer.must_report_response = false
         registry.ejections:note_response(key)
@@ -337,7 +340,8 @@ end
 --- Record how the last try of a request ended.
 local function record_outcome(self, peer, status, get)
     local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
-    -- Do not blame the peer for a problem of this host. Without a response, 500 means that nginx itself lacked something, such as a socket.
+    -- header_time is nil if the peer has sent no response. Do not blame the peer if this host is at fault: either there was no source port,
+    -- or nginx has generated a 500 because it lacked something else, such as a socket.
     if not header_time then
         if status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status) then
             return
@@ -385,9 +389,8 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- The log phase skips finish() for successful requests if there is nothing to record for them. Recompute whether it may do so,
-    -- because this request may have ended the watching of a peer, for example. An upstream that counts requests per peer always
-    -- needs finish().
+    -- To save time, the log phase calls finish() for successful requests only while there is something to record, such as the success of a
+    -- watched peer. This request may have ended that need, so recompute it. With counts_per_peer, the need never ends.
     if not self.counts_per_peer then
         self:update_log_phase_needs()
     end
