@@ -25,12 +25,12 @@ return function(interface, exports, open_table, open_reserve)
     ]])
     exports = cast("headgate_reclaim *", exports)
 
-    -- Each *_SHARE is a fraction of the worker's connection limit. We must start to close connections well below 15/16 of the limit.
-    -- From there on, nginx itself closes clients that have sent nothing yet, even if it has only just accepted them.
+    -- Each *_SHARE is a fraction of the worker's connection limit. At 15/16 of the limit, nginx itself starts to close clients that have
+    -- sent nothing yet, even healthy ones that it has only just accepted. To prevent that, this code starts to close connections at 7/8.
     local START_SHARE = 7 / 8
-    -- In a worker with fewer than 512 connections, the gap between 7/8 and 15/16 is too small for a burst of new clients. During a flood
-    -- of slow connections, closing therefore starts BURST connections below nginx's threshold, but never below EARLIEST_SHARE.
-    -- For example, with a limit of 256, closing normally starts at 224 connections, and during a flood at 240 - 32 = 208.
+    -- During a flood of slow connections, there must be room for BURST new clients between our threshold and nginx's. With a limit below
+    -- 512, the gap between 7/8 and 15/16 is smaller than that. Such a worker lowers its threshold during a flood, but never below
+    -- EARLIEST_SHARE. For example, with a limit of 256, nginx starts at 240. We normally start at 224, and in a flood at 240 - 32 = 208.
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
@@ -39,16 +39,17 @@ return function(interface, exports, open_table, open_reserve)
     local MIN_IDLE_CLIENTS_SHARE = 1 / 32 -- this many idle keep-alive clients may always stay
     local MAX_CLOSED_AT_ONCE = 32
     local SCAN_LIFETIME_MS = 10000 -- after this time, the candidates are out of date
-    -- A connection of the kind "receiving" waits for a request body, or uses HTTP/2. An HTTP/2 connection looks the same after its
-    -- upload has finished, so an old scan could make us close a healthy client. For this kind, a scan is out of date sooner.
+    -- A scan gives each candidate a kind: "pooled" (group 2), "incomplete" (still in its handshake or headers), or "receiving" (still
+    -- sending a request body). A busy HTTP/2 connection keeps the kind "receiving" even after its upload has finished, so close() cannot
+    -- see that it has become healthy. To limit that risk, a scan expires sooner if its next candidate is of this kind.
     local RECEIVING_SCAN_LIFETIME_MS = 1000
     local RESCAN_SHARE = 1 / 256 -- how many calls to wait after a scan has found nothing; see should_scan()
     local SAMPLE_SIZE = 128 -- how many numbers smallest() samples
     local USUAL_HEADER_TIMEOUT_MS = 60000 -- the assumed timeout of a connection that has no timer
     local SHUT_RDWR = 2
-    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So its reconnects are limited
-    -- in each period. For example, in a worker with a limit of 4096, we may close 4096 / 256 = 16 TLS connections of one client IP in a
-    -- period. Once we have closed more, its new connections are closed before their handshake, until the period ends.
+    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So we count how many TLS
+    -- connections of each flooding client IP we close in a period of PERIOD_MS. Above this share, such as 4096 / 256 = 16 connections, we
+    -- close that IP's new connections before their handshake, until the period ends.
     local TLS_RECONNECTS_SHARE = 1 / 256
     local PERIOD_MS = 1000
 
@@ -67,7 +68,7 @@ return function(interface, exports, open_table, open_reserve)
     local calls_since_scan = 0
     local slow_count_by_ip = {} -- has only the client IPs that had too many slow connections at the last scan
     local closed_tls_by_ip = {} -- counts the TLS connections that were closed in this period
-    local period_end = 0
+    local period_end = 0 -- when the current period ends, on nginx's clock; 0 until the first period starts
 
     local function has_timer(event)
         return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
@@ -84,8 +85,8 @@ return function(interface, exports, open_table, open_reserve)
         return tonumber(deadline) - scanned_at
     end
 
-    --- Return about `count` of the smallest numbers, in order. Sorting all of them would stall
-    -- the worker for several milliseconds, so a sample decides which ones are small enough.
+    --- Return the `count` smallest numbers, in order. The result may have somewhat more or fewer than `count`. Sorting all numbers would
+    -- stall the worker for several milliseconds, so only a sample is sorted to find a cutoff, and then only the numbers up to that cutoff.
     local function smallest(numbers, count)
         local step = math.max(1, math.floor(#numbers / SAMPLE_SIZE))
         local sample = {}
@@ -123,7 +124,7 @@ return function(interface, exports, open_table, open_reserve)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
             local _, tail = connections.at(slot)
-            -- close() compares the last three fields with their current values, to detect that the connection has changed since the scan.
+            -- close() uses kind, serial_number and requests to detect that the connection has changed since the scan.
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
                 serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
@@ -143,7 +144,7 @@ return function(interface, exports, open_table, open_reserve)
         slow_count_by_ip = census.slow_clients
         flooded = #census.excess > FLOOD_SIZE
         if not flooded and connections.busy() <= normal_threshold then
-            return
+            return -- without a flood, only normal_threshold applies, and the worker has not passed it
         end
         add_candidates(census.excess, spared)
         if #candidates == 0 then
@@ -211,8 +212,10 @@ return function(interface, exports, open_table, open_reserve)
     end
 
     --- Close idle keep-alive clients, oldest first. nginx does that itself only when its table is nearly full, which is too late for a
-    -- worker that has fewer file descriptors than slots. Idle clients may take half of the capacity that the busy connections leave,
-    -- because each of them needs a second descriptor, for the backend, when its next request arrives.
+    -- worker that has fewer file descriptors than slots.
+    --
+    -- When an idle client sends its next request, it needs a second descriptor for the backend. So idle clients may take only half of what
+    -- the busy connections leave. For example, with a limit of 1000 and 600 busy connections, 200 idle clients may stay.
     local function close_idle_clients()
         for _ = 1, MAX_CLOSED_AT_ONCE do
             local count, oldest = connections.idle_clients()
@@ -221,8 +224,9 @@ return function(interface, exports, open_table, open_reserve)
                 return
             end
             time_out(oldest)
-            -- After its GOAWAY frame, an HTTP/2 connection stays open (lingering close), and becomes the newest idle client. A second
-            -- timeout closes it. Otherwise this loop would free nothing, and go on until it hits a client that has only just connected.
+            -- The first timeout does not close an HTTP/2 connection. nginx only sends GOAWAY, and lists the connection again as the newest
+            -- idle client (lingering close). A second timeout closes it. Without that, the count would not fall, and this loop would work
+            -- through all idle clients until it closes one that has only just connected.
             local is_lingering = oldest.fd ~= -1 and connections.idle_clients() == count
             if is_lingering then
                 time_out(oldest)
@@ -286,8 +290,8 @@ return function(interface, exports, open_table, open_reserve)
     -- Replaces nginx's accept handler on the listening sockets.
     local function on_accept(event)
         safely(make_room)
-        -- limit_reconnects() needs the accepted connection, but nginx does not return it. So look up beforehand which free connection
-        -- nginx will use next. That is only necessary once count_closed() has seen a flood, and has started a period.
+        -- limit_reconnects() needs the connection that is about to be accepted, but ngx_event_accept does not return it. So look up
+        -- beforehand which free slot nginx will use. Skip this work if no TLS connection of a flooding client has ever been closed.
         local has_seen_tls_flood = period_end > 0
         local next_free = has_seen_tls_flood and connections.next_free()
         C.ngx_event_accept(event)
@@ -308,8 +312,7 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(on_control_accept)
 
-    -- The nginx timer with which schedule() defers a call of make_room(). It is an event, and its field `timer` is its node in nginx's
-    -- tree of timers.
+    -- The nginx event that schedule() uses to call make_room() later. timer.timer is the event's node in nginx's tree of timers.
     local timer = ffi.new("headgate_event")
     timer.handler = function() safely(make_room) end
     timer.log = C.ngx_cycle.log

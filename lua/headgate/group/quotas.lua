@@ -32,8 +32,9 @@ local HOST_ID_DIGITS, KEY_BYTES = 16, 8
 -- Splits a file name of the form NAME.HOST_ID, such as "shop.addresses.0123456789abcdef", into these two parts.
 local HOST_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(HOST_ID_DIGITS) .. ")$"
 
---- Expand an 8-byte key to the 16 bytes that the counter files expect, by repeating it. A file stores only the first 8 bytes of a key.
--- Because the second half is a copy, those 8 bytes are enough to rebuild the full key after list() has read them from a file.
+--- Turn an 8-byte key from _M:key() into the 16-byte key that the counter files expect, by repeating it. A file stores only the first 8
+-- bytes of a key, but needs all 16 to find it again. With repetition, the stored 8 bytes determine all 16. So list() can send them to
+-- another host, which can use them as the key in its own files.
 local function expand_key(key)
     return key .. key
 end
@@ -90,16 +91,17 @@ function _M:store(file, key, count, period_end, now)
         return 0, err
     end
     if file_is_full then
-        -- A full file evicts keys, so the previous count is unknown. Suppose that a host reported 500, the key was evicted, and the
-        -- host now reports 501. previous_count is 0, but NAME.others already includes the 500. Adding 501 would count those twice, so
-        -- assume the smallest possible increase.
+        -- Storing this key has evicted another one, so this key too may have been evicted earlier, and previous_count cannot be trusted.
+        -- Suppose that a host reported 500, the key was evicted, and the host now reports 501. previous_count is 0, but NAME.others already
+        -- includes the 500. Adding 501 would count those twice, so assume the smallest possible increase.
         return 1
     end
     return count - previous_count
 end
 
 --- Merge a count that another host has sent, and add the increase to NAME.others. Invalid and expired counts are ignored.
--- @tparam string|nil own_host_id this host's ID. Its counts are ignored when other hosts send them back.
+-- @tparam string|nil own_host_id this host's ID. Other hosts send this host's counts back to it, and those must not count as "others".
+-- @tparam string file NAME.HOST_ID, where HOST_ID is the host that has counted the requests
 -- @treturn string|nil an error message
 function _M:merge(own_host_id, file, key, count, period_end, now)
     local name, host_id = file:match(HOST_FILE_PATTERN)
@@ -116,8 +118,8 @@ function _M:merge(own_host_id, file, key, count, period_end, now)
     return add_err
 end
 
---- Return the alphabetically first NAME.HOST_ID file whose name does not sort before min_name. Skip the files of the hosts whose ID occurs
--- in the string excluded_host_ids.
+--- Return the name of the first NAME.HOST_ID file, in alphabetical order, that is min_name or comes after it. Skip the files of the hosts
+-- whose ID occurs in the string excluded_host_ids.
 local function first_file(self, min_name, excluded_host_ids)
     local matches = ffi.new("headgate_glob_result")
     local first

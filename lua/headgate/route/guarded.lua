@@ -14,7 +14,8 @@ local span = require "headgate.ffi.span"
 local _M = {}
 
 local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has other access rules\n"
--- The first argument of remove_forged_headers says whether to skip the headers that nginx.conf can clear itself. This module skips none.
+-- The first argument of remove_forged_headers. With true, that function skips the headers that nginx.conf clears anyway. This module always
+-- has it remove all forged headers.
 local SKIP_NONE = false
 
 --- Create the handler of the slow path.
@@ -24,7 +25,7 @@ local SKIP_NONE = false
 --   backend      forwards a request; see backend.lua
 --   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
 --   clients      the IP allow-lists that the daemon has pushed
---   plain_steps  the name of the profile (nginx location) that has the settings of "location /" and also runs filters, or nil
+--   plain_steps  the name of the nginx location that runs filters with the same settings as "location /", or nil if there is none
 -- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
 --   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
 function _M.new(context, deps)
@@ -41,7 +42,8 @@ function _M.new(context, deps)
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
     local explain = context.explain -- records decisions for `headgate explain`; not set for real requests
-    local has_room = context.shedding and context.shedding.admit_to_filters -- function(account); not set without load shedding
+    -- has_room(id) reports whether load shedding admits one more request for an upstream ID or a hostname. It is nil without load shedding.
+    local has_room = context.shedding and context.shedding.admit_to_filters
     local filters = deps.filters
     local ambiguity = deps.ambiguity
     local forward = deps.backend.forward
@@ -59,7 +61,7 @@ function _M.new(context, deps)
         return true
     end
 
-    -- filters.lua and the plugin API (pdk) reach these functions as r.phase.
+    -- The routing functions that filters need. filters.lua and the filters' API (pdk) call them through r.phase.
     local phase = {
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
         answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
@@ -94,39 +96,41 @@ function _M.new(context, deps)
             return send_error(503, "not-loaded")
         end
         set_request_id()
-        -- The route's rule matches on an identity header, such as X-User. Save the client's value, to verify it after the checks.
+        -- The request was routed by an identity header, such as X-User, which the client may have forged. Save the client's value, so that
+        -- it can be compared with the verified identity after authentication.
         if route.matched_identity then
             matched_identity.remember(r)
         end
-        -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets still need the removed values, so in these
-        -- two cases the values are saved in r. The same pass over the headers also finds out whether any header needs special handling,
-        -- such as Upgrade.
+        -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets need to know what the client has sent, so
+        -- for them the removed values are saved in r. The result says whether all remaining headers are plain, which means that none needs
+        -- special handling, as Upgrade does.
         local save_values_in = (maybe_ambiguous or has_snippets) and r
         r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
         filters.enter(r) -- removes the headers that no filter may read
+        -- Some route of this host has a login, and no backend may see its session cookie. If this route has the login itself, filters.enter
+        -- has already removed the cookie and set r.sent_cookies.
         if r.host.has_login and not r.sent_cookies then
-            -- Hide the login's session cookie from the backend. Save the original Cookie header, because a snippet may still rewrite
-            -- the request to a path that needs the login.
+            -- Keep the original Cookie header, because a snippet may still rewrite the request to a path that needs the login.
             r.sent_cookies = remove_session_cookies(find_header)
         end
         if maybe_ambiguous then
             ambiguity.examine(r) -- records the other interpretations of the URL, before a filter changes it
         end
-        -- Choose the location. For a request with a body, the profile may have a copy that streams large uploads. choose_copy returns the
-        -- suffix that turns the profile's name into the name of that copy, or nil.
+        -- Choose the nginx location. nginx.conf can have several variations of a profile's location, which are called copies. One such copy
+        -- streams large uploads instead of buffering them. choose_copy returns that copy's name suffix if the body needs it, or else nil.
         local profile = route.profile
         local length = body_length()
         if length ~= 0 and uploads then
             r.location_copy = uploads.choose_copy(r.host, route, length)
             profile = profile .. (r.location_copy or "")
         end
-        -- A backend with a concurrency limit needs yet another copy of the location.
+        -- If the backend has a concurrency limit, the request must go to a copy that enforces the limit.
         local limiting_location = concurrency_limits and concurrency_limits.location_for_filters(route, profile, r.stamp)
         if limiting_location then
             return ngx.exec(limiting_location)
         end
-        -- If the location has no special settings and the request has no body, try to avoid the internal redirect by running the filters
-        -- here. That works unless a filter needs a later phase of nginx.
+        -- Shortcut: if the route's location has the same settings as the current one, "location /", and the request has no body, run the
+        -- filters right here and save the internal redirect. run_early returns false if a filter needs the route's location after all.
         if profile == deps.plain_steps and length == 0 then
             local finished = filters.run_early(r)
             if finished then
@@ -147,9 +151,10 @@ function _M.new(context, deps)
 
     --- Respond if the route is closed, does not allow this client IP, or is a redirect. Returns true if a response was sent.
     local function respond_without_backend(route, captures, path, stamp)
-        local is_closed = route.unavailable == true -- the field can also hold a string, which does not close the route
+        local is_closed = route.unavailable == true -- an open route with an allow-list has the string "guarded" in this field
         if is_closed then
-            local is_fallback_route = route.rest -- it gets the requests that match no rule
+            -- The host's fallback route gets the requests that match no path. It has no backend, so for this route, "closed" means 404.
+            local is_fallback_route = route.rest
             if is_fallback_route then
                 send_error(404, "no-route")
             else
@@ -176,8 +181,8 @@ function _M.new(context, deps)
         return false
     end
 
-    --- Report whether too many requests for the route's first Service are already waiting in filters. If the route has no Service, its
-    -- requests are counted by host instead.
+    --- Report whether load shedding must reject the request, because too many requests are already waiting in filters. Requests are counted
+    -- by the Service of the route's first backend, or by host if the route has no backend.
     local function is_overloaded(host, route)
         local backend = route.backend
         if not backend and route.backends then
@@ -187,8 +192,8 @@ function _M.new(context, deps)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
-        -- The route may match paths that another rule protects, for example with a login. route.closings lists the prefixes of such paths.
-        -- router:closing() tests the request against them, and the request is rejected if one matches.
+        -- A route such as "/" can match a path that another rule is meant to protect, such as /admin with a login. route.closings lists the
+        -- prefixes of such paths, and router:closing() reports whether the request falls under one of them.
         local has_deny_prefixes = route.closings
         if has_deny_prefixes and router:closing(route, path) then
             return send_error(503, "route-closed")
@@ -212,7 +217,7 @@ function _M.new(context, deps)
         end
         if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
-            remove_forged_headers(SKIP_NONE, r)
+            remove_forged_headers(SKIP_NONE, r) -- saves the removed values in r, for the ambiguity check
             local rejected = reject_if_ambiguous(ambiguity.examine(r)) -- examine() stores its verdict in r, and returns r
             if rejected then
                 return

@@ -1,8 +1,9 @@
 --- Finds the route of a request on a Gateway API listener. Hostnames are tried from the most to the least specific, until one has a
 -- matching rule: a.example.com, then *.example.com, then *.com, then the catch-all host, whose name is "".
 --
--- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins. Its named
--- fields are indexes that lead from a path to a position. For example, with the exact path /login and the prefixes /api and /:
+-- A host is an array of rules, which the daemon has sorted by precedence. A rule's "position" is its index in that array, and the matching
+-- rule with the lowest position wins. To avoid testing every rule, the host also has fields that map a path to a position. For example,
+-- with the exact path /login and the prefixes /api and /:
 --   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
 -- `lengths` lists the lengths of the prefixes, and `root` is the position of the rule for "/".
 
@@ -33,14 +34,16 @@ local MAX_NAME_BYTES = 253
 function _M.new(deps)
     return setmetatable({
         hosts = deps.hosts, get = deps.get, args = deps.args, random = deps.random, sessions = deps.sessions,
-        -- Path regexes have their own field, so that router.lua can replace the function for them alone.
+        -- re_find runs the regexes of header and query conditions, and path_find those of paths. router.lua can replace path_find alone,
+        -- for example to match paths without regard to case.
         re_find = deps.re_find, path_find = deps.re_find,
         -- host_cache[listener][hostname] caches the results of host() for the configuration version `stamp`.
         host_cache = {}, host_cache_size = 0, stamp = 0,
-        -- Scratch state of the current request, mostly for the rules' conditions. No other request runs during a match.
+        -- Scratch state of the current request. The rules' conditions (conditions.lua) receive this object, and use these fields. One set
+        -- of fields is enough, because a match never yields to another request.
         cached_variable = false, cached_value = false, -- the last nginx variable that a condition has read, and its value
         query = false, -- the parsed query
-        failure = false, -- the message of an error
+        failure = false, -- the message of an error that makes the match fail, such as a regex that has run too long
     }, mt)
 end
 
@@ -93,10 +96,12 @@ function _M:host(listener, name, stamp)
     return find_and_cache_host(self, listener, name, stamp)
 end
 
---- Return the next less specific host, and whether it is broken. The result is cached in the host until the configuration changes.
+--- Return the next less specific host, such as *.example.com for a.example.com, and whether it is broken. The catch-all host has none. The
+-- result is cached in the host until the configuration changes.
 local function next_less_specific_host(self, host)
     if host.less_specific_stamp ~= self.stamp and host.name ~= "" then
-        -- Skip the "*." of a wildcard host, or the search would find that same host again. Otherwise skip one character.
+        -- Start the search after the "*." of a wildcard host, or it would find that same host again. For other hosts, start at byte 2, as
+        -- find_and_cache_host does.
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
         host.less_specific, host.less_specific_broken = find_wildcard_host(self, host.listener, host.name, from)
         host.less_specific_stamp = self.stamp
@@ -142,14 +147,16 @@ local function match_prefix(self, host, path)
     return nil
 end
 
---- Return the position of the first matching regex rule that precedes position `best`, or else `best`.
+--- Return the position of the first regex rule that matches and has a lower position than `best`, or else `best`. `best` is the position of
+-- the matching prefix rule, or nil if there is none.
 local function match_regex(self, host, path, best)
-    -- A host with many regexes has an index, which skips the regexes that cannot match. Without an index, try each in turn.
-    local list, regex_index = host.regex, host.regex_index -- list has a { pattern, position } for each regex, by position
+    -- host.regex has a { pattern, position } for each regex rule, sorted by position. Without an index, try each element in turn. A host
+    -- with many regexes has an index, which returns only the elements that may match, in the same order.
+    local list, regex_index = host.regex, host.regex_index
     local search = regex_index and regexes.begin(regex_index, path)
     for i = 1, #list do
-        local candidate = i
-        if regex_index then -- the index picks the candidates, and i only limits their number
+        local candidate = i -- an index into `list`
+        if regex_index then
             candidate = regexes.next(search, path, self.path_find, REGEX_OPTIONS)
         end
         local regex = candidate and list[candidate]
@@ -189,10 +196,11 @@ _M.covers = covers
 
 --- Find a placeholder that overrides the winning rule.
 --
--- Suppose that a rule for /admin has an invalid match. Without it, requests for /admin would fall through to the rule for "/", which
--- may have no login. So the daemon replaces the invalid rule by a placeholder, which rejects every request that it may have meant.
+-- Suppose that a rule for /admin has an invalid match. If the daemon just dropped the rule, requests for /admin would fall through to the
+-- rule for "/", which may have no login. So the daemon replaces the invalid rule by a placeholder, which rejects every request that the
+-- invalid rule might have matched. host.placeholders lists the positions of the placeholders, in ascending order.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
--- @tparam number|nil winner_position its position, if it belongs to this host
+-- @tparam number|nil winner_position the winner's position; nil if there is no winner, or if it belongs to a less specific host
 local function find_placeholder(self, host, path, winner, winner_position)
     local positions = host.placeholders
     for i = 1, #positions do
@@ -210,8 +218,9 @@ local function find_placeholder(self, host, path, winner, winner_position)
     return nil
 end
 
---- Return a rule for a path that a filter serves itself, such as a login callback. host.paths.exact indexes these paths. This function is
--- needed only for less specific hosts, because the router has already looked for such paths in the most specific host.
+--- Return a rule for a path that a filter serves itself, such as a login callback. These paths are in host.paths.exact, and not in
+-- host.exact, which has the users' own rules. router.lua has already searched host.paths.exact of the most specific host, so this function
+-- is called only for less specific hosts.
 local function find_filter_path_rule(host, path)
     local position = look_up(host.paths.exact, path)
     return position and { type = "exact", path = path, route = host[position] }
@@ -235,7 +244,7 @@ end
 
 local BROKEN_HOST_ERROR = "the rules of a less specific host name cannot be read"
 
---- Return the shortest of the sorted prefixes that matches the path, or nil.
+--- Return the first of the prefixes that matches whole segments of the path, or nil. The list is sorted, so that is the shortest match.
 local function find_matching_prefix(prefixes, path)
     for i = 1, #prefixes do
         local n = #prefixes[i]
@@ -264,7 +273,8 @@ local function find_delegated_rule(self, host, path, rule)
     while less_specific_host do
         local position = best_position(self, less_specific_host, path)
         local found = position and less_specific_host[position]
-        -- A rule for "/" on *.example.com also matches /pay, but it is not a rule for the delegated path.
+        -- A rule for a shorter prefix, such as "/" on *.example.com, also matches /pay. But the delegation covers only rules for /pay and
+        -- below, so such a rule must not take the request.
         local too_short = found and found.type == "prefix" and #found.path < #delegated_path
         if found and found.namespace ~= rule.namespace and not too_short then
             -- That rule may in turn be overridden by a further delegation, or by a placeholder.
@@ -282,7 +292,8 @@ local function find_delegated_rule(self, host, path, rule)
     return nil
 end
 
--- Return the winning rule of the host, or else of a less specific host. A delegation or a placeholder may override it.
+-- Return the winning rule of the host. If none of its rules matches, search the less specific hosts. A delegated rule or a placeholder may
+-- override the winner.
 local function find_rule(self, host, path)
     local position = best_position(self, host, path)
     local rule = position and host[position]

@@ -21,8 +21,8 @@ local _M = {}
 -- system call. So we start with the cheap wall clock, and read the CPU clock only once a request has spent this long in regexes.
 local CPU_CLOCK_AFTER_MS = 1
 local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
--- The CPU time that a request may use once the CPU clock is being read. A fast match cannot be interrupted, and takes up to 3 ms. One may
--- run before this budget starts and one at its end, so the total stays below 20 ms.
+-- The CPU time that a request may use in regexes after its first CPU_CLOCK_AFTER_MS. A fast match takes up to 3 ms and cannot be
+-- interrupted, so it can overrun each of these two limits. The worst case is thus 1 + 3 + 10 + 3 = 17 ms, which stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -39,10 +39,13 @@ local MAX_COMPARED_BYTES = 1500000
 -- A prefix for patterns. Without its JIT, PCRE recurses on the worker's stack, and this limit keeps the stack from overflowing.
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
---- Compute the step limit of a fast match, so that the match compares at most MAX_COMPARED_BYTES. PCRE applies the limit to each starting
--- position in the subject. An anchored pattern, or one with the option "a", has only one starting position. In one step, each repeat may
--- scan the whole subject. For example, "^/a.*" has one repeat and 5 bytes, so a step compares at most (1 + 1) * 256 + 5 = 517 bytes. Its
--- limit is 1,500,000 / 517 = 2901 steps.
+--- Compute the step limit of a fast match, so that the match compares at most MAX_COMPARED_BYTES.
+--
+-- In one step, each repeat may scan the whole subject. For example, "^/a.*" has one repeat and is 5 bytes long, so a step compares at most
+-- (1 + 1) * 256 + 5 = 517 bytes. Its limit is 1,500,000 / 517 = 2901 steps.
+--
+-- An unanchored pattern is tried at each of up to 256 starting positions, and PCRE grants the full limit to every position. The limit of
+-- such a pattern is therefore 256 times lower. The option "a" anchors a pattern, as "^" does.
 local function step_limit(pattern, options, shape)
     local anchored = shape.anchored or find(options, "a", 1, true)
     local starts = anchored and 1 or SHORT_SUBJECT_BYTES
@@ -59,12 +62,13 @@ end
 -- @treturn table with these functions:
 --   run(subject, pattern, options)  returns the compiled regex, which holds the captures, and the number of captures.
 --                                   It returns nil if there is no match, and nil and a message after an error.
---   timed(phase)                    wraps the first phase of a request, so that each request starts with a full budget
+--   timed(phase)                    wraps the routing handler, function(scheme), so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
     local data_of, request_key = deps.data_of, deps.request_key
     local wall, cpu = deps.clocks.wall, deps.clocks.cpu
-    -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
+    -- The variables below track only one request: the last one that has run a regex. If request A yields and request B runs a regex, A's
+    -- totals are lost, and A resumes with a full budget.
     local current_request = 0 -- the request's key, or 0 for none
     local wall_used, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
     local last_wall_reading, last_cpu_reading = 0, 0
@@ -101,9 +105,11 @@ function _M.new(deps)
     end
     local engine = deps.new_engine(has_time_left)
 
-    -- Create the cache entry of a pattern, with its compiled form for fast matches. There is no such form if shape_of cannot analyze the
-    -- pattern, or if even one step could take too long. Compiling does not count towards the budget. Otherwise the first request
-    -- after a change of the routes could fail, only because it has to compile many patterns.
+    -- Create the cache entry of a pattern. entry.fast is the pattern compiled for fast matches. It is false if shape_of cannot analyze the
+    -- pattern, or if the step limit is 0 because even one step could take too long.
+    --
+    -- Compiling does not count towards the budget. Otherwise the first request after a change of the routes could fail, only because it has
+    -- to compile many patterns.
     local function new_cache_entry(pattern, options)
         local shape = shape_of(pattern)
         local limit = shape and step_limit(pattern, options, shape) or 0
@@ -125,9 +131,9 @@ function _M.new(deps)
         return entry.interruptible
     end
 
-    local function timed_run(run, regex, subject)
+    local function timed_run(match_function, regex, subject)
         read_clocks()
-        local result = run(regex, data_of(subject), #subject)
+        local result = match_function(regex, data_of(subject), #subject)
         add_elapsed(wall())
         return result
     end
@@ -145,7 +151,8 @@ function _M.new(deps)
         local entry = get_cache_entry(pattern, options)
         local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast
         local result = regex and timed_run(engine.run, regex, subject)
-        -- No fast match was possible, or it has ended in an error, such as hitting the step limit. Errors are the results below NO_MATCH.
+        -- `result` is the number of captures after a match, NO_MATCH, or an error code, which is lower than NO_MATCH. Fall back to an
+        -- interruptible match if no fast match was possible, or if it has ended in an error, such as hitting the step limit.
         if not result or result < NO_MATCH then
             regex = compile_interruptible(entry, pattern, options)
             if not regex then

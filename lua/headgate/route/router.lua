@@ -1,8 +1,9 @@
 --- Builds virtual hosts from the daemon's JSON, and finds the route of a request. This module matches Ingress hosts itself,
 -- and delegates Gateway API hosts to matching.lua.
 --
--- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
--- match, the longest prefix, and then the regexes in order. User input is only compared or compiled as a regex, never run as code.
+-- To find the host, the router tries the exact name, then the wildcard for the first label (*.shop.test for www.shop.test), and then the
+-- catch-all host "". To find the route, it tries an exact path, the longest prefix, and then the regexes in order. User input is only
+-- compared or compiled as a regex, never run as code.
 --
 -- A host is an array of routes, and host.paths leads from a path to a position in that array. For example:
 --
@@ -12,8 +13,9 @@
 --       regex = { { "^/api/v[12]", 3 } },
 --   } }
 --
--- There is one exception to that order: a regex that is more specific than a prefix "outranks" it. For example, "/api/v[12]" outranks the
--- prefix "/api". Such a prefix is stored in paths.outrankable.prefix instead of paths.prefix, and wins only if no such regex matches.
+-- There is one exception to that order: a regex that is more specific than a prefix "outranks" it. For example, the regex "/api/v[12]"
+-- outranks the prefix "/api", so it gets /api/v1, while the prefix keeps /api/docs. The daemon moves every prefix that some regex may
+-- outrank from paths.prefix to paths.outrankable.prefix. Those prefixes are tried last, together with the regexes.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -62,7 +64,7 @@ local function unwrap_route(pushed)
         pushed.needs_captures = pushed.rewrite and true -- a rewrite may use the capture groups of the path's regex
         return pushed
     end
-    local has_filters = route.steps -- the settings of the route's filters, or nil
+    local has_filters = route.steps -- route.steps holds the settings of the route's filters
     route.unavailable = GUARDED
     route.source = pushed.source -- the Kubernetes object that defines the route
     route.needs_captures = (route.rewrite or has_filters) and true
@@ -156,7 +158,7 @@ end
 
 --- Add the routes to a host without duplicates, because most paths of an Ingress lead to the same backend.
 -- Routes with redirects or rewrites are never merged, because those fields are tables, which compare by identity.
--- @treturn table for each route's number in the JSON, its position in the host
+-- @treturn table maps a route's number, which is its index in decoded.routes, to its position in the host
 local function add_routes(host, decoded)
     local positions = {}
     for i, pushed in ipairs(decoded.routes) do
@@ -171,8 +173,9 @@ local function add_routes(host, decoded)
     return positions
 end
 
---- Make the paths of a decoded host point to the built routes.
--- @tparam function position_of takes a route's number in the JSON, and returns its position in the host. It is called once per path.
+--- In the JSON, each path holds a route's number, which is an index into decoded.routes. Replace each number by the position of the built
+-- route in the host. The two differ, because a host does not store its routes as the JSON lists them.
+-- @tparam function position_of takes a route's number, and returns its position. It is called once per path.
 local function renumber(decoded, position_of)
     local outrankable = decoded.elder or NONE -- "elder" is the JSON name of the paths that a regex may outrank
     for _, paths in ipairs({
@@ -187,8 +190,8 @@ local function renumber(decoded, position_of)
     end
 end
 
---- Build host.paths. It also holds two flags of the host, hsts and passthrough, which take no extra memory there.
--- @tparam function build builds the fallback route, paths.rest, which handles requests that match no path
+--- Build host.paths. It also holds two flags of the host, hsts and passthrough, because they fit into this table without growing it.
+-- @tparam function build builds paths.rest, the fallback route for requests that match no path
 local function build_paths(decoded, build)
     local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
@@ -205,7 +208,8 @@ local function build_paths(decoded, build)
     return paths
 end
 
--- Hosts with equal paths share one `paths` table. Most hosts have only "/", or were created from the same template.
+-- Hosts with equal paths share one `paths` table, even if their routes differ, because the table holds positions instead of routes. Sharing
+-- is common: most hosts have only "/", or were created from the same template.
 local paths_by_sharing_key = setmetatable({}, { __mode = "v" }) -- weak values, so that unused tables are collected
 -- Larger tables are not shared, because they are rarely equal.
 local MAX_SHARED_PATHS = 32
@@ -302,7 +306,8 @@ local function find_host_uncached(self, name, config_version)
     return self.hosts:get("", config_version)
 end
 
--- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
+-- Cache the host of a name. `found` is { host, config_version }. The cache has two generations, so that it can forget unused names cheaply:
+-- when `young` is full, it replaces `old`. A name that is found in `old` is cached in `young` again.
 local function cache_host(self, name, found)
     if self.young_count >= MAX_NAMES then
         self.old = self.young
@@ -348,7 +353,7 @@ function _M:host(name, config_version)
 end
 
 --- Return a router whose host() finds only the hosts of one Ingress class.
--- @tparam string|nil class nil for the hosts of the shared addresses
+-- @tparam string|nil class the name of a class that has IP addresses of its own; nil for all other hosts
 function _M:in_class(class)
     if not class then
         return self
@@ -420,7 +425,9 @@ local function run_regex(self, host, regex, path)
 end
 
 --- Report whether a regex outranks the prefix that matches the path. `literal` is the literal text at the start of the regex, such as
--- "/api/v" for "/api/v[12]". It must be longer than the prefix, not counting a trailing slash, and the path must start with it.
+-- "/api/v" for "/api/v[12]". The regex outranks the prefix if both of these hold:
+--   - The literal, without a trailing slash, is longer than the prefix.
+--   - The path starts with the literal.
 local function outranks_prefix(literal, prefix_length, path)
     local length_without_slash = #literal
     if byte(literal, length_without_slash) == SLASH then
@@ -429,7 +436,7 @@ local function outranks_prefix(literal, prefix_length, path)
     if length_without_slash <= prefix_length then
         return false
     end
-    -- For example, the literal "/api/" matches "/api/users", and also "/api" without the slash.
+    -- A path that equals the literal without its trailing slash also counts. For example, "/api/" accepts "/api/users" and "/api".
     local expected = literal
     if #path == length_without_slash then
         expected = sub(literal, 1, length_without_slash)
@@ -438,7 +445,8 @@ local function outranks_prefix(literal, prefix_length, path)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil prefix_length the length of the matching prefix in paths.outrankable, if any; a regex must outrank it
+-- @tparam number|nil prefix_length the length of the prefix in paths.outrankable that matches the path, if there is one. Only the regexes
+-- that outrank this prefix are run.
 -- @return as match()
 local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
@@ -448,15 +456,15 @@ local function match_regex(self, host, path, prefix_length)
     local lower_path = literal_prefixes and path:lower() -- the regexes ignore case
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
         -- Without an index, try every regex. With one, ask it for the next regex that may match.
-        local position = i
+        local regex_number = i
         if index then
-            position = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
+            regex_number = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
         end
-        if not position then
+        if not regex_number then
             return nil
         end
-        if not literal_prefixes or outranks_prefix(literal_prefixes[position], prefix_length, lower_path) then
-            local route, captures, err, regex = run_regex(self, host, paths.regex[position], path)
+        if not literal_prefixes or outranks_prefix(literal_prefixes[regex_number], prefix_length, lower_path) then
+            local route, captures, err, regex = run_regex(self, host, paths.regex[regex_number], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
                 return route, captures, err, regex
@@ -465,7 +473,8 @@ local function match_regex(self, host, path, prefix_length)
     end
 end
 
---- Match on a host with prefixes that a regex may outrank (paths.outrankable).
+--- Finish the match on a host that has paths.outrankable, after nothing in paths.exact and paths.prefix has matched. paths.outrankable has
+-- the same fields exact, prefix and lengths as `paths`.
 local function match_outrankable(self, host, path)
     local outrankable = host.paths.outrankable
     local position = outrankable.exact and look_up(outrankable.exact, path)
@@ -497,6 +506,7 @@ function _M:match(host, path)
     if not position and paths.lengths then
         position = match_prefix(paths, path)
     end
+    -- A match in paths.prefix is final. No regex outranks it, and a matching prefix in paths.outrankable can only be shorter.
     if position then
         return host[position]
     end

@@ -54,7 +54,8 @@ local SCAN_BYTES = 512 * 1024 -- how much of a file one call of scan() reads
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
 local bucket = new_array("headgate_quota[?]", SLOTS_PER_BUCKET)
 local new_slot = ffi.new("headgate_quota")
--- The 16-byte key that update() is working on, as four words. Words 0 and 1 identify the key in its slot. Word 2 selects the buckets.
+-- The 16-byte key that update() is working on, as four 32-bit words. Words 0 and 1 are stored in the slot, as key_high and key_low. Word 2
+-- selects the key's bucket in each level. Word 3 is not used.
 local key_words = ffi.new("uint32_t[4]")
 
 --- Create a store for the quota files in one folder.
@@ -87,7 +88,7 @@ local function open(self, name, now)
     end
     local fd = self.files[name]
     if not fd then
-        C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- If the folder cannot be created, the next call fails and sets errno.
+        C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- The result is ignored: without the folder, opening the file fails below.
         fd = C.headgate_quota_open(self.folder .. "/" .. name, RDWR_CREAT_CLOEXEC, FILE_MODE)
         if fd < 0 then
             return nil
@@ -107,9 +108,11 @@ local function lock(fd)
     return true
 end
 
---- Find the slot of the key in key_words. If the key has no slot yet, choose the slot with the lowest count.
+--- Search the key's three buckets for the key in key_words. If the key is new, choose the first free slot for it. If no slot is free,
+-- choose the slot with the lowest count, whose key will be evicted.
+-- @tparam number period_end the end of the current quota period, in Unix seconds
 -- @treturn number|nil the slot's offset in the file; nil if the file cannot be read
--- @treturn number the key's count in this period
+-- @treturn number the key's count in the current period; 0 for a new key
 -- @treturn boolean whether using the slot evicts another key
 local function find_slot(self, fd, period_end, now)
     local first_bucket = 0 -- the number of the current level's first bucket, counted from the start of the file
@@ -128,14 +131,16 @@ local function find_slot(self, fd, period_end, now)
                 local own_count = slot.period_end == period_end and slot.count or 0
                 return offset + i * SLOT_BYTES, own_count, false
             end
-            -- The slot is empty or belongs to another key. Unless its period is still running, it is free, which equals a count of 0.
+            -- The slot is empty or belongs to another key. A slot whose period is over is free. Treat its count as 0, so that the search
+            -- for the lowest count prefers it to every slot that is in use.
             local period_is_running = slot.period_end > now and slot.period_end <= now + LONGEST_PERIOD
             local count = period_is_running and slot.count or 0
             if count < lowest_count then
                 best_offset = offset + i * SLOT_BYTES
                 lowest_count = count
             end
-            -- Slots are filled in search order. If this slot has never been used, neither has a later one, so the key is new.
+            -- A period_end of 0 means that the slot has never been used. Slots are filled in the order of this search, so all later slots
+            -- are unused too, and the key cannot be in one of them.
             if slot.period_end == 0 then
                 return best_offset, 0, false
             end
@@ -146,7 +151,10 @@ local function find_slot(self, fd, period_end, now)
     return best_offset, 0, evicts_other_key
 end
 
--- Return count + change, or false if the quota is already used up, or if a count of 0 would be decreased.
+-- The two functions below compute a key's next count for update(). Both return false if nothing must be written.
+
+-- Return count + change. Return false instead if the count has reached its maximum (quota.requests) and would rise, if it is 0 and would
+-- fall, or if the change is 0.
 local function add_within_quota(count, change, quota)
     local may_increase = change > 0 and count < quota.requests
     local may_decrease = change < 0 and count > 0
@@ -156,7 +164,7 @@ local function add_within_quota(count, change, quota)
     return false
 end
 
--- Return the minimum if the count is below it, and false if the count can stay.
+-- Return `minimum` if the count is below it. Otherwise return false.
 local function at_least(count, minimum)
     return count < minimum and minimum
 end

@@ -20,8 +20,8 @@ local CLIENT_POLL_SECONDS = 0.5
 local MIN_RETRY_AFTER_SECONDS = 1
 
 --- Create the admission control of one upstream.
--- @tparam table|nil runtime the upstream's health and load (runtime.lua). It is nil for the one instance that all upstreams without limits
--- share.
+-- @tparam table|nil runtime the upstream's health and load (runtime.lua). Upstreams without limits do not get an instance of their own.
+-- They share one placeholder instance, whose runtime is nil.
 -- @tparam table deps
 --   counters       counters in shared memory, to which each worker contributes its own count; see shared/counters.lua
 --   dict           a shared dict, for the queue
@@ -55,8 +55,8 @@ end
 
 --- Return the number of requests in flight to the upstream, summed over all workers.
 local function total_in_flight(self)
-    -- self.counter identifies the upstream's counter in shared memory, and is set from outside, by runtime/members.lua. Without a shared
-    -- counter, only this worker's requests are known.
+    -- self.counter identifies the upstream's counter in shared memory. This file never sets it: runtime/members.lua does so while a limit
+    -- is configured. Without that counter, only this worker's requests are known.
     local counter = self.counter
     return counter and self.counters:sum(counter) or self.running
 end
@@ -102,12 +102,12 @@ end
 -- @treturn number seconds after which to check again
 local function try_admit_first_waiter(self)
     local limit = capacity(self)
-    -- Each waiting request draws a ticket number, which gives the order of arrival across all workers. ahead() returns how many requests of
-    -- other workers have waited longer than ours, and the oldest of their tickets.
+    -- Each waiting request draws a ticket number, which gives the order of arrival across all workers. ahead() estimates how many requests
+    -- of other workers arrived before this worker's oldest one, and also returns the oldest of their tickets.
     local requests_ahead, oldest_ticket = self.queue:ahead()
     local free_capacity = limit - total_in_flight(self)
-    -- If capacity is free, the request with the oldest ticket should take it. Tell the queue that this worker is waiting for that request.
-    -- If the request's worker does not act soon, the queue skips that worker, so that one stalled worker cannot block all others.
+    -- Guard against a stalled worker. If there is free capacity, the worker with oldest_ticket should use it at once. yield_to() measures
+    -- for how long that worker fails to do so. After a while, ahead() stops counting that worker's requests, so that they block nobody.
     self.queue:yield_to(free_capacity > 0 and oldest_ticket or nil)
     local admitted = false
     if requests_ahead < free_capacity then
@@ -145,7 +145,8 @@ local function wait_in_queue(self)
     local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout) -- nil if the queue is full
     local outcome = "full"
     if waiter then
-        -- The waiter must leave the queue even if nginx aborts the request during the wait. Otherwise leave_queue() removes it.
+        -- leave_queue() removes the waiter from the queue. If nginx aborts the request during the wait, that call is never reached, so
+        -- defer() also runs the removal when the request ends.
         local leave_queue = self.defer(function() self.queue:remove(waiter) end)
         outcome = wait_for_turn(self, waiter)
         leave_queue()
@@ -171,8 +172,8 @@ function _M:enter()
             return true
         end
     end
-    -- Only the limit per peer has a queue. Without that limit, try_enter() has failed because other workers have just filled the limit of
-    -- the whole upstream, so the request is rejected at once too.
+    -- Reject the request at once if the limit of the whole upstream is reached, because that limit has no queue. That is also the case if
+    -- there is no limit per peer: try_enter() can then only have failed because other workers have just filled the upstream's limit.
     if at_upstream_limit or not self.peer_limit then
         self.runtime:count_event("broken") -- the metric of requests that the circuit breaker has rejected
         return false, MIN_RETRY_AFTER_SECONDS

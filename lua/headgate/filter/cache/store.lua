@@ -1,7 +1,7 @@
---- Decides whether nginx stores a backend's response in the cache. It also keeps track of three things:
+--- Decides whether nginx stores a backend's response in the cache. It also has three ways to keep requests away from cached entries:
 --   - Invalidation. Each URL can have a generation number, which is part of its cache keys. A new number makes its entries unreachable.
---   - A short bypass. After an uncacheable response, this worker skips the cache for requests of the same kind (BYPASS_SECONDS).
---   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL (BAN_SECONDS).
+--   - A bypass. After an uncacheable response, this worker skips the cache for that URL and variant (see _M.new) for BYPASS_SECONDS.
+--   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL for BAN_SECONDS.
 local freshness = require "headgate.filter.cache.freshness"
 local memory = require "headgate.pdk.memory"
 local ZONE_COUNT = require("headgate.filter.cache.zones").COUNT
@@ -11,15 +11,14 @@ local concat, find, floor, match = table.concat, string.find, math.floor, string
 local _M = {}
 
 local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
--- If the backend responds with one of these errors, an expired entry for the URL must not be served stale. Other errors say nothing about
--- the resource, so the entry is kept.
+-- These errors say that the resource is gone or forbidden, so an expired entry for its URL must not be served stale any more.
 local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
 -- When ten requests miss the same entry, nginx sends one to the backend. The other nine wait for it, and check only twice a second.
 -- If the response is uncacheable, they have waited for nothing. So later requests bypass the cache for this long ("hit-for-pass").
 local BYPASS_SECONDS = 60
 local BAN_SECONDS = 86400
 local MIB = 1024 * 1024
--- Part of the disk is kept in reserve. Responses up to this size may use that reserve.
+-- The cache leaves a reserve of disk space free. Only responses up to this size may be stored in that reserve.
 local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
 local MIN_FREE_BYTES = 64 * MIB
@@ -76,10 +75,12 @@ function _M.new(deps)
         dict:incr(url, 1, floor(ngx.now() * 1000))
     end
 
-    --- @treturn boolean whether the request should use the cache
+    --- Decide whether a request may use the cache, or must skip it because of a ban or a bypass.
+    -- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
     function self.admits(lookup)
-        -- A shared dict stores a second number ("flags") with each value. We use it for the Unix time at which a ban ends.
+        -- The dict's value for a URL is its generation. The second result is the entry's "flags", in which check_download_size stores the
+        -- Unix time at which a ban ends.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
         if lookup.cache_only then -- without a backend, always try the cache
@@ -93,7 +94,7 @@ function _M.new(deps)
     -- If the response is too large, or would use up the disk's reserve, ban its URL, and return false to abort the download.
     local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
-            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then
+            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then -- the first result of free() is the space above the reserve
                 return true
             end
         end
@@ -153,9 +154,10 @@ function _M.new(deps)
         return buffering:lower() ~= "no"
     end
 
-    --- Return the status of the response that would be cached, which can differ from the status for the client. If the client has sent
-    -- If-None-Match, nginx may hold a full 200, from the backend or from a revalidated entry, and still respond with 304.
-    -- The result is then 200. It is 304 only if nginx merely passes on the backend's 304, and has no body to store.
+    --- Return the status of the response that would be cached. That is the client's status, except that a 304 has two possible origins:
+    --   - nginx has a full 200, from the backend or from a revalidated entry, and has itself answered the client's If-None-Match with 304.
+    --     The result is then 200.
+    --   - The backend has sent the 304, and nginx passes it on. There is no body to store, and the result is 304.
     local function status_for_cache(revalidated)
         local status = ngx.status
         if status ~= NOT_MODIFIED then
@@ -190,8 +192,9 @@ function _M.new(deps)
         local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
         local is_storable = fresh_until and has_space_for(length) and not gets_error_page
         if not is_storable then
-            -- An error such as 500 says nothing about the resource. Any other response supersedes an expired entry,
-            -- which must then no longer be served stale.
+            -- A success, a redirect or one of INVALIDATING_ERRORS shows the resource's current state, and that state is not cacheable. So
+            -- start a bypass, and invalidate the expired entry, which nginx could otherwise still serve stale. Any other error, such as
+            -- 500, may be temporary, and changes nothing.
             if status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
                 bypass_for(lookup, BYPASS_SECONDS)
                 if cache_status == "EXPIRED" then
@@ -201,8 +204,8 @@ function _M.new(deps)
             return
         end
         if not cache_status then
-            -- This request has bypassed the cache, so nginx cannot store its response. But the response is cacheable, so end the bypass for
-            -- the next request, by giving it a lifetime of 0.
+            -- This request has skipped the cache, so nginx cannot store its response. But the response shows that the URL is cacheable
+            -- again. End the bypass, by setting its lifetime to 0, so that the next request fills the cache.
             bypass_for(lookup, 0)
             return
         end

@@ -9,7 +9,8 @@
 --   header, cookie  the names of the header and the cookie with which a client can choose it
 --   value, pattern  the exact value or the regex that the header must match; without them, the header must be "always" or "never"
 --   session         the name of its sticky cookie
---   mark            identifies the canary inside that cookie's value, because the main backend may use the same cookie
+--   mark            a tag that the values of its sticky cookie contain. The main backend may use the same cookie name, so only the mark
+--                   shows that a session belongs to this canary.
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -105,10 +106,10 @@ function _M.new(pdk)
         return has_mark or cookie_is_for(upstream, cookie_value)
     end
 
-    -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
+    -- Return a true value if the client has a sticky session with the main backend, and that backend has endpoints.
     local function stays_on_main(conf, r)
         local cookie_value = conf.session_variable and get(conf.session_variable) or ""
-        if cookie_value == "" or cookie_mark(cookie_value) then
+        if cookie_value == "" or cookie_mark(cookie_value) then -- there is no session, or the mark shows that it is a canary's session
             return false
         end
         -- A cookie without a mark can still belong to a canary if ingress-nginx issued it. Only such cookies contain "|".
@@ -134,10 +135,13 @@ function _M.new(pdk)
         for i = 1, #list do
             local canary = list[i]
             if r:upstream(canary.upstream) then -- a canary without endpoints gets no requests
+                -- Only a canary with sticky sessions has a mark.
                 if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
-                local choice, source = client_choice(canary, r) -- true: opted in; false: opted out; nil: no choice
+                -- choice is true if the client has opted in, false if it has opted out, and nil if it has done neither. The first opt-in
+                -- wins. A client that has opted out is also excluded from this canary's random draw.
+                local choice, source = client_choice(canary, r)
                 if choice and not opted_in_canary then
                     opted_in_canary, opt_in_source = canary, source
                 elseif choice == nil and random >= canary.interval_start and random < canary.interval_end then
@@ -164,8 +168,8 @@ function _M.new(pdk)
         end
     end
 
-    -- By returning true, `early` promises that this filter adds no header and has no hook for the response.
-    -- The router can then run the filter itself, which is faster.
+    -- By returning true, `early` promises that this filter adds no header and has no hook for the response. The router can then run the
+    -- filter without an internal redirect to another nginx location, which is faster.
     return { build = build, choose = choose, early = function() return true end }
 end
 

@@ -161,7 +161,7 @@ end
 -- Decode the server's CheckResponse. Return the result of decode_ok_response if the request is allowed, or else the status, header edits
 -- and body of the rejection. Raise an error if the call has failed. The first parameter, the filter's settings, is not needed.
 function _M.parse_response(_, response)
-    -- grpc-status is a trailer, or a header if the response has no body.
+    -- grpc-status is a trailer, or a header if the response has no body. A trailer is a string, but a header is a list of values.
     local grpc_status = (response.trailers or EMPTY)["grpc-status"]
         or (response.headers["grpc-status"] or EMPTY)[1]
     -- Strip the prefix. Framing the message again must give the same bytes, which proves that the body is exactly one complete,
@@ -172,7 +172,8 @@ function _M.parse_response(_, response)
         error("no CheckResponse: HTTP " .. response.status .. ", grpc-status " .. (grpc_status or "none"), 0)
     end
 
-    -- The call itself has worked. The status inside the message is the server's decision. Protobuf omits a code of 0.
+    -- The call has worked, so read the server's decision. It is a second status, inside the message, and has nothing to do with
+    -- grpc-status. Protobuf omits a field whose value is 0, so a missing code means GRPC_OK.
     local check_response = decode(message)
     local decision = decode(check_response[CHECK_RESPONSE.status])
     local decision_code = decision[RPC_STATUS.code] or GRPC_OK

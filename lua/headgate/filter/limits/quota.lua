@@ -1,6 +1,6 @@
 --- Counts requests against quotas, which are limits per calendar hour, day or month in UTC. The counts are stored in files, so they
--- survive a restart. With limit.group, the gateway hosts of a group exchange their counts and enforce the quota together.
--- For example, with 1,000 requests per day, of which the other hosts have counted 700, this host admits a client until it has counted 300.
+-- survive a restart. If a limit has `group` set, the edge hosts of a group exchange their counts and enforce the quota together. For
+-- example, with 1,000 requests per day, of which the other hosts have counted 700, this host admits a client until it has counted 300.
 --
 -- In this file, `limit` is one limit of a policy, such as { requests = 1000, per = "day" }, and `key` identifies a client's counter.
 local ceil, floor = math.ceil, math.floor
@@ -26,7 +26,7 @@ function _M.new(pdk)
     local ngx = ngx
     -- files:add() changes a client's count in a file, and never raises it above the quota. `files` is nil without a state directory.
     local files = pdk.builtin.quota_files
-    local group = files and pdk.group -- exchanges counts with the other gateway hosts; nil on a single host
+    local group = files and pdk.group -- exchanges counts with the other edge hosts; nil on a single host
     local next_log_time = 0
     local self = {}
 
@@ -54,7 +54,7 @@ function _M.new(pdk)
     --- Change a count in shared memory, because the file cannot be used. For example, if the file had reached 40 when it became unwritable,
     -- and 5 requests have come since, then the counter in shared memory is 5, and this host's count is 45.
     -- @tparam table store the shared memory, which works like a shared dict
-    -- @tparam table period from current_period(); the caller has set period.requests to the highest count that this host may reach
+    -- @tparam table period from current_period(); period.requests is this host's part of the quota, which change_count() has set
     -- @treturn number this host's count before the change
     local function add_in_memory(store, period, key, change, count_in_file, now)
         local max_count = period.requests
@@ -66,8 +66,10 @@ function _M.new(pdk)
         end
         local new_count = count_in_file + count_in_memory
         local exceeds_quota = change > 0 and new_count > max_count
-        if count_in_memory < 0 or exceeds_quota then -- a negative count means that a request was given back that memory never counted
-            store:incr(memory_key, -change) -- undo the change
+        -- Undo the change if the request exceeds the quota, because a rejected request does not count. Also undo it if the counter has
+        -- become negative, which happens when a request that was counted in the file is given back in memory.
+        if count_in_memory < 0 or exceeds_quota then
+            store:incr(memory_key, -change)
         end
         return new_count - change
     end
@@ -83,8 +85,9 @@ function _M.new(pdk)
         if group_key then
             other_hosts_count = group.quotas:others(period.file, group_key, period.ends, now) or 0
         end
-        -- This host may use only the part of the quota that the other hosts have not used. files:add and add_in_memory read that
-        -- maximum from period.requests. It differs between clients, so it is set anew for each call.
+        -- limit.requests is the quota of the whole group. period.requests is the part of it that the other hosts have left for this host,
+        -- and is the maximum that files:add and add_in_memory enforce. All clients of the limit share the table `period`, but this part
+        -- differs for each client, so every call overwrites it.
         period.requests = limit.requests - other_hosts_count
 
         local previous_count, err, has_evicted
@@ -98,7 +101,7 @@ function _M.new(pdk)
         end
         if err then
             increment_error_metric()
-            if pdk.now() >= next_log_time then
+            if pdk.now() >= next_log_time then -- pdk.now() is a monotonic clock, whereas `now` is Unix time
                 next_log_time = pdk.now() + LOG_SECONDS
                 ngx.log(ngx.ERR, "quotas are counted in memory, and a restart forgets that: ", err)
             end

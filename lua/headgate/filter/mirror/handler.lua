@@ -3,6 +3,11 @@
 --
 -- A route has either one mirror from the Ingress annotation mirror-target, or a list of mirrors from the Gateway API.
 --
+-- A copy normally starts just before the original request goes to its backend. In two cases it is deferred until the backend responds:
+--   - The route streams request bodies, and this body is large or of unknown length (copy.streamed). The body is not read in advance.
+--     It is mirrored only if it turns out that nginx had all of it before forwarding began.
+--   - The route has the filter `inspection` (ModSecurity), which may still reject the request.
+--
 -- `pdk` is the API that the gateway offers to filters: pdk.get reads an nginx variable, and pdk.call sends an HTTP request.
 local buffer = require "string.buffer"
 local headers = require "headgate.pdk.headers"
@@ -22,8 +27,8 @@ local FILE_CHUNK_BYTES = 64 * 1024
 local KEEPALIVE = { size = MAX_COPIES, requests = 1000, seconds = 4 }
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered for the mirror.
 local MAX_BUFFERED_BYTES = 1024 * 1024
--- A streamed body can be mirrored only if it has arrived completely before nginx forwards the request. The request waits this long, so
--- that a short body, such as the single message of a gRPC call, has time to arrive.
+-- How long a request with a streamed body waits before it is forwarded. A short body, such as the single message of a gRPC call, arrives
+-- completely in this time, and can then be mirrored.
 local BODY_WAIT_SECONDS = 0.002
 local RESPONSE_HEADERS = http.wanted() -- the response is ignored, so ask for no extra headers
 local LOG_SECONDS = 10
@@ -99,8 +104,8 @@ function _M.new(pdk)
         if not ok then
             err = response -- the error that pcall has caught
         elseif not err and copy.through and response.status == 502 then
-            -- If copy.through is set, the copy travels through an internal nginx server. That server responds with 502 if it cannot
-            -- reach the mirror.
+            -- A copy that needs HTTP/2 or verified TLS travels through an internal nginx server (copy.through). If that server cannot reach
+            -- the mirror, pdk.call gets a 502 instead of an error.
             err = "nginx cannot pass them on"
         end
         finish_copy(mirror, copy, err)
@@ -176,9 +181,9 @@ function _M.new(pdk)
                 streamed = false, mirror = false, upstream = false,
             }, target_buffer
         end
-        -- The copy must show the effect of the filters that the route lists before the mirror. For example, with "set header A, mirror,
-        -- set header B", the copy has only header A. mirror.after is the number of earlier header edits, and mirror.path is an earlier
-        -- path rewrite.
+        -- A Gateway API mirror must see the effect of the filters that the route lists before it. For example, with "set header A, mirror,
+        -- set header B", the copy has only header A. mirror.after is the number of header edits before the mirror. mirror.path is the path
+        -- rewrite before the mirror, if there is one.
         headers.apply(r, mirror.after) -- applies that many of the route's header edits to the request
         local copy_headers = headers.all(r)
         copy_headers["cdn-loop"] = get("hg_loop")
@@ -199,20 +204,20 @@ function _M.new(pdk)
         if not r:permit(copy, "copy", { id = mirror.upstream, target = path }) then
             return finish_copy(mirror, copy, "their target needs a check that they were exempt from")
         end
-        local length = mirror.body and r.body_length() or 0 -- mirror.body says whether to mirror the body
+        local length = mirror.body and r.body_length() or 0 -- 0 if the settings say not to mirror bodies
         local may_be_large = length < 0 or length > MAX_BUFFERED_BYTES -- a negative length is unknown
-        -- Do not wait for the end of a stream, because its client may expect a response before it finishes the body.
+        -- Reading a streamed body to its end could block forever, because the client may expect a response before it finishes the body.
         copy.streamed = r:streams() and may_be_large -- r:streams() is true if the route forwards request bodies without buffering
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
-            -- Do not mirror a body above the route's limit, because the original request will be rejected too.
+            -- A body above the route's size limit is not mirrored, because the original request will be rejected. In that case err is nil,
+            -- so the copy does not count as lost.
             local too_large = ok and r.route.maxBody and copy.length > r.route.maxBody
             if not ok or too_large then
                 return finish_copy(mirror, copy, err)
             end
         end
-        -- Defer the copy if its body is still arriving. Also defer it if the route has the filter `inspection` (ModSecurity), which may
-        -- yet reject the body.
+        -- Defer the copy in the two cases that the top of this file describes.
         if copy.streamed or r.route.steps.inspection then
             r.deferred_copies = r.deferred_copies or {}
             r.deferred_copies[mirror] = copy
@@ -247,14 +252,14 @@ function _M.new(pdk)
         end
         r.deferred_copies = nil
         for mirror, copy in pairs(copies_by_mirror) do
-            if copy.streamed then
+            if copy.streamed then -- take whatever nginx still holds of the body
                 copy.body = get("request_body") or ""
                 copy.length = r.body_length()
             end
             if not get("upstream_addr") then -- no backend was contacted, so drop the copy silently
                 finish_copy(mirror, copy)
             elseif copy.streamed and #copy.body ~= copy.length then
-                -- nginx still has a streamed body only if the body was complete when nginx began to forward it.
+                -- nginx has kept only a part of the body, or none, because the body was still arriving when forwarding began.
                 finish_copy(mirror, copy, "their bodies were streamed")
             else
                 start_copy(mirror, r, copy)
@@ -264,8 +269,9 @@ function _M.new(pdk)
 
     --- The hook that prepares the settings when the route is loaded.
     local function build(settings)
-        -- For mirror-target, the settings themselves describe the only mirror, and write_target(buffer, r) writes the path and query of
-        -- its copies. For the Gateway API, settings.copies lists the mirrors.
+        -- Bring both kinds of settings into one form, in which settings.copies lists the mirrors. The Gateway API's settings have that list
+        -- already. The settings of mirror-target describe one mirror themselves, so they become the list's only element. Only that mirror
+        -- uses write_target(buffer, r), which writes the path and query of a copy.
         settings.write_target = template.writer(settings.target)
         settings.copies = settings.copies or { settings }
         for _, mirror in ipairs(settings.copies) do
@@ -281,7 +287,7 @@ function _M.new(pdk)
     -- start at the end of the request (`log`).
     return {
         build = build, send = send, header = start_deferred_copies, log = start_deferred_copies,
-        early = function() return true end, -- the router may run this filter on its fast path
+        early = function() return true end, -- lets the router run this filter without an internal redirect
     }
 end
 

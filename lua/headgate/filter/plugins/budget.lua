@@ -98,15 +98,16 @@ end
 
 --- Call a function that may yield, such as an HTTP call. The worker serves other requests during the wait, which has two consequences:
 --   - The debug hook applies to the whole worker, so it must be removed, or it would count the instructions of those requests.
---   - The plugin may have saved this request's API object in a variable, and could use it from another request. That object works only
---     while state.hook names the running plugin function, such as "access". So state.hook is cleared during the wait.
+--   - The plugin may have saved this request's API object in a variable, and could use it while it runs for another request. To prevent
+--     that, state.hook is cleared during the wait. This field has nothing to do with the debug hook. It names the plugin function that is
+--     running, such as "access", and the API object refuses all calls while it is false.
 -- @tparam table state the plugin's state for this request
 -- @return the first two results of f
 function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
-    -- A plugin that cannot loop has no debug hook.
+    -- run() installs the debug hook only for a plugin that can loop.
     local is_counting = gethook() == tick
     local saved_ticks = ticks -- the plugins of other requests overwrite `ticks` during the wait
     if is_counting then
@@ -153,8 +154,8 @@ local function call_with_budget(f, a, b, c, d)
 end
 
 --- Call a function of a plugin with up to four arguments.
--- @tparam boolean is_loop_free true if the plugin cannot loop, so it needs no budget
--- @return[1] true and its result
+-- @tparam boolean is_loop_free true if the plugin's code cannot loop, so that it needs no budget
+-- @return[1] true and the function's result; the result is nil if stop() has ended the function without an error
 -- @return[2] false and the error as a string
 function _M.run(is_loop_free, f, a, b, c, d)
     local ok, result

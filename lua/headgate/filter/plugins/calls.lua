@@ -1,7 +1,9 @@
 --- The HTTP client of Lua plugins. A plugin may call only the URLs in its configuration, which the daemon has resolved and validated
 -- (plugins.Endpoint in Go).
 --
--- The functions take `state`, the plugin's state for one client request, or for one run of its periodic background task.
+-- A plugin runs either for a client request, or as a periodic background "task". The functions here take `state`, the plugin's state for
+-- one such run. state.hook names the plugin function that is running, such as "access" or "task", and is false while it waits.
+--
 -- Plugin code runs under a CPU limit, which the module `budget` enforces.
 local budget = require "headgate.filter.plugins.budget"
 local decode_json = require("headgate.filter.plugins.library").decode_json
@@ -14,7 +16,7 @@ local _M = {}
 -- The most calls that a plugin may make during one request, or one run of its task.
 local MAX_CALLS = 16
 local DEFAULT_TIMEOUT, MAX_TIMEOUT = 5, 60
--- The most background requests (r:send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too.
+-- The most background requests (see self.send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too.
 local MAX_IN_FLIGHT = 64
 -- While a task reads a long response, it pauses after each time slice, so that the worker can serve requests.
 local SLICE_SECONDS, PAUSE_SECONDS = 0.002, 0.001
@@ -74,7 +76,8 @@ local function task_must_stop(state)
     return state.hook == "task" and ngx.worker.exiting()
 end
 
---- Wrap the plugin's callback for the items of a streamed response, so that each item gets a fresh CPU budget.
+--- Wrap the callback that a plugin has passed to each_item or each_line, so that each item gets a fresh CPU budget. Only tasks may use
+-- these two methods.
 -- @treturn function returns an error message if reading must stop
 local function wrap_item_callback(pdk, state, callback)
     local slice_began = pdk.now()
@@ -87,8 +90,8 @@ local function wrap_item_callback(pdk, state, callback)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        -- The plugin API only works while state.hook names a running plugin function. This callback runs while the task is waiting for
-        -- the response, and during such a wait state.hook is false. So set it for the duration of the callback.
+        -- The task is waiting for the response, so state.hook is false, and the plugin API would refuse all calls. The callback needs that
+        -- API, so mark the task as running until the callback returns.
         state.hook = "task"
         local skip_cpu_limit = false
         local ok, err = budget.run(skip_cpu_limit, callback, item, list_name) -- returns like pcall
@@ -116,7 +119,7 @@ function _M.new(pdk)
     --- Validate a call by the plugin, and build its HTTP request.
     -- @return the upstream and the request, or nil and an error
     local function build_request(state, url, options)
-        local r = state.r -- the client's request
+        local r = state.r -- the client's request, or a stand-in for it in a task
         local endpoint = state.settings.endpoints[url]
         if not endpoint then
             budget.blame("the URL is not a value of type url in the configuration") -- raises an error at the plugin's line
@@ -133,9 +136,9 @@ function _M.new(pdk)
         r:refresh() -- pick up any newer configuration
         local connection_settings = endpoint.to -- the ID of the URL's upstream, and how to connect to it
         local upstream = r:upstream(connection_settings.upstream)
-        -- A server outside the cluster could send the call back to this gateway. The CDN-Loop header (RFC 8586) reveals such a loop.
-        -- $hg_loop has the value to send, or is empty if the client's request has already looped. A task has no client request, so it
-        -- sends the initial value "headgate".
+        -- A server outside the cluster could send the call back to this gateway, in an endless loop. The CDN-Loop header (RFC 8586) detects
+        -- that by listing each pass through a gateway. $hg_loop has the header's next value, or is empty if the client's request has
+        -- already passed too often. A task has no client request, so it starts a new list.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
         if not upstream then
             return nil, "it has no endpoints"
@@ -210,7 +213,7 @@ function _M.new(pdk)
                 return not splitter_error
             end
             local response, err = send_and_wait(state, upstream, request)
-            -- The data has gone to the sink, so response.body is only a flag here. It is set if the body has arrived completely.
+            -- The sink has consumed the data, so response.body holds none of it. The field is only set to show that the body was complete.
             local received_whole_body = response and response.body
             local failure
             if splitter_error then
@@ -220,7 +223,7 @@ function _M.new(pdk)
             elseif response.status >= 300 then
                 failure = "the response has the status " .. response.status
             elseif received_whole_body then
-                -- The splitter may still hold a last item. Its callback may sleep, so this needs budget.wait too.
+                -- finish() may pass a last item to the plugin's callback, whose wrapper may sleep. So it too must run in budget.wait.
                 failure = budget.wait(state, splitter.finish)
             elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"

@@ -1,6 +1,6 @@
 --- Compiles the method, header and query conditions of a Gateway API rule (model.Conditions in Go) into a function.
--- That function takes the matcher of matching.lua, which reads the current request. The matcher caches the last header that was read,
--- because neighbouring rules usually test the same header.
+-- That function takes a `matcher`, the object from matching.lua through which it reads the current request. The matcher caches the last
+-- nginx variable that was read, because neighbouring rules usually test the same header.
 local cookies = require "headgate.pdk.cookies"
 local header_variable = require("headgate.http.text").header_variable
 local span = require "headgate.ffi.span"
@@ -30,7 +30,7 @@ end
 -- steal a session. It would add rules for "the session cookie begins with a", "with b", and so on, and watch which rule gets a user's
 -- requests.
 local function read_cookies(matcher, variable)
-    if matcher.cached_variable ~= variable then
+    if matcher.cached_variable ~= variable then -- otherwise an earlier call has already cached the header without the session cookies
         local header = read_variable(matcher, variable)
         if header and header:find(cookies.SESSION, 1, true) then
             matcher.cached_value = cookies.without_sessions(tostring(header)) or false
@@ -41,8 +41,8 @@ end
 
 -- Return the value of a query parameter. matcher.args(name) parses the whole query into a table, which is cached in matcher.query.
 local function read_parameter(matcher, name)
-    -- The parser skips each parameter whose name has span.LONG (128) bytes or more, unless that is the name which it was asked for. So
-    -- for such a name, the cached table cannot be used.
+    -- matcher.args(name) leaves out all parameters with very long names (span.LONG, which is 128 bytes, or more), except for `name` itself.
+    -- A table that was cached for another name may therefore lack a long `name`, so parse the query again in that case.
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
     end

@@ -67,14 +67,15 @@ function _M.new(pdk)
         -- The server may choose its rules by X-Forwarded-Host. pin_host keeps a client from naming another host of this gateway in that
         -- header.
         r:pin_host()
-        -- `relays` is set for a server whose rejections are passed on to the client. Such a server expects a normalized path. It might
-        -- allow /public/../admin because of the prefix /public, so reject a path with dot segments without asking.
+        -- conf.server.relays is true if the server's rejections are passed on to the client as they are. Such a server assumes that the
+        -- gateway has normalized the path, so it might allow /public/../admin because of the prefix /public. A path with dot segments is
+        -- therefore rejected without asking the server.
         local result
         if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
         else
-            -- Headers with credentials have been removed from the request. with_disclosed restores the headers that this server
-            -- may see, calls auth_client.check(conf.server, r), and removes them again.
+            -- The gateway has removed credential headers, such as an API key, from the request. with_disclosed puts back the headers that
+            -- this policy's server may see, then calls auth_client.check(conf.server, r) to ask the server, and then removes them again.
             result = credentials.with_disclosed(r, conf.policy, auth_client.check, conf.server)
         end
         -- Save the result for the other hooks. It is keyed by conf, because a route can have several external methods.
@@ -88,7 +89,9 @@ function _M.new(pdk)
         return nil, has_failed
     end
 
-    -- Redirect the client to the sign-in page, or relay the server's rejection. has_failed comes from identify.
+    -- Respond in place of the error that hooks.refuse has proposed. A client that has merely not signed in (has_failed is false, see
+    -- identify) is redirected to the sign-in page, if there is one. Otherwise the server's rejection is relayed, if the policy asks for
+    -- that. If neither applies, this hook returns nothing, and the client gets the proposed error.
     function hooks.sign_in(conf, r, has_failed)
         if conf.server.signIn and not has_failed then
             return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL
@@ -109,7 +112,8 @@ function _M.new(pdk)
         return math.max(result.status, 400), result.challenges
     end
 
-    -- Copy headers from the server's response to the client's: the headers of a rejection, or else the cookies.
+    -- Copy headers from the authentication server's response to the client's response. After a relayed rejection, these are the rejection's
+    -- headers. Otherwise they are the server's Set-Cookie headers, unless the client's response is an error.
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
         if result and result.header_edits then
