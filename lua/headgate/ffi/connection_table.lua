@@ -1,7 +1,7 @@
 --- Reads an nginx worker's connection table, so that overload protection knows which Services and clients use the connections.
 --
--- The table is a C array with one "slot" per connection. This module attributes a slot to a Service as follows:
---   1. Overload protection gives each Service an account number, such as 7.
+-- The table is a C array with one "slot" per connection. This module finds the Service that uses a slot as follows:
+--   1. Overload protection gives each Service a number, such as 7. That number is called the Service's "account".
 --   2. When it admits a request to that Service, it sets log.account = -7 in the log structure of the client's connection.
 --      The number is negated because the field is really a timestamp of nginx, in which a negative value is harmless.
 --   3. nginx shares that log structure with each backend connection that it opens for the request.
@@ -44,9 +44,9 @@ return function(shape, trusted_cidrs)
     -- The cycle is the structure with nginx's global state, including the connection table.
     local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
     local slot_count = tonumber(cycle.connection_n)
-    local limit = shape.capacity
-    -- A connection is slow if its request has not fully arrived and it uses no backend, as in a Slowloris attack.
-    -- If a client IP has more slow connections than this, an overloaded worker closes that client's connections first.
+    local limit = shape.capacity -- lower than slot_count if the file descriptors would run out before the table is full
+    -- A connection is "slow" if its request has not fully arrived and it has no backend connection yet, as in a Slowloris attack. If a
+    -- client IP has more slow connections than this, an overloaded worker closes that client's connections first.
     local max_slow_per_client = limit / 16
 
     local _M = { limit = limit, slots = slot_count }
@@ -123,8 +123,8 @@ return function(shape, trusted_cidrs)
     --- Report whether a connection is a stream of an idle HTTP/3 client. Each HTTP/3 stream takes a slot, and a client keeps about
     -- five control streams open even while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- In an nginx with QUIC, the field that we declare as ssl[0] is the pointer to the QUIC stream, and the TLS state follows it.
-        -- A real stream has the type SOCK_STREAM, and points back to its connection.
+        -- Despite its name, c.ssl[0] is not the TLS state here: an nginx with QUIC keeps the pointer to the QUIC stream at that offset.
+        -- Make sure that the connection really is a stream, which has the type SOCK_STREAM and points back to its connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
@@ -138,9 +138,10 @@ return function(shape, trusted_cidrs)
     -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:
     --   "pooled"      to a backend, and kept for a later request
     --   "backend"     to a backend, and in use
-    --   "incomplete"  from a client without an admitted request: it is still in the TLS handshake or sending headers, for example
-    --   "receiving"   from a client with an admitted request whose body is still arriving. An HTTP/2 connection with an account always
-    --                 has this kind, because the state of its streams is not visible here.
+    --   "incomplete"  from a client whose request has not been admitted to a Service yet: for example, the client is still in the TLS
+    --                 handshake, or is sending headers
+    --   "receiving"   from a client whose request has been admitted, but whose body is still arriving. An HTTP/2 connection with an
+    --                 account always has this kind, because the state of its streams is not visible here.
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
@@ -161,8 +162,8 @@ return function(shape, trusted_cidrs)
         if request == nil then
             return "receiving" -- HTTP/2: only the logs of the streams point to requests
         elseif request.write_event_handler == nil then
-            -- The account is left over from an earlier request on this keep-alive connection. nginx is still reading the headers
-            -- of the next request, and sets the handler only afterwards.
+            -- nginx sets that handler only after it has read a request's headers, so it is still reading them. The account is left over
+            -- from an earlier request on this keep-alive connection.
             return "incomplete"
         end
         -- A running read timer means that nginx is waiting for more of the request.
@@ -183,8 +184,8 @@ return function(shape, trusted_cidrs)
             account = { total = 0, waiting = 0, clients = {} } -- `waiting` counts connections without a response yet
             accounts[number] = account
         end
-        -- The log points to the client's connection, even if this slot holds a backend connection.
-        -- With HTTP/2, it points to the fake connection that nginx creates for the request's stream.
+        -- log.context.connection points to the client's connection, even if this slot holds a backend connection. With HTTP/2, it points to
+        -- the fake connection that nginx creates for the request's stream.
         local client = cast(CONNECTION, log.context.connection)
         local ip = ip_of(client)
         account.total = account.total + 1
@@ -194,8 +195,8 @@ return function(shape, trusted_cidrs)
         end
     end
 
-    --- Add the slow connections of one client IP to the census. If the client has too many, all of them are listed as excess and
-    -- none counts towards a Service. A trusted proxy may have any number, because it carries the requests of many clients.
+    --- Add the slow connections of one client IP to the census. If the client has too many, all of them go to census.excess, and none
+    -- counts towards a Service. A trusted proxy may have any number, because it carries the requests of many clients.
     local function add_slow_client(census, ip, slots)
         local has_too_many = #slots > max_slow_per_client and not _M.is_trusted(ip)
         if has_too_many then
@@ -206,7 +207,7 @@ return function(shape, trusted_cidrs)
                 table.insert(census.excess, slot)
             elseif kind_of(slot) == "incomplete" then
                 table.insert(census.incomplete, slot)
-            else
+            else -- the kind is "receiving", so the connection has an account
                 add_to_account(census.accounts, slot)
             end
         end
@@ -218,7 +219,7 @@ return function(shape, trusted_cidrs)
     --                 4 connections, all used for one client IP, of which 2 are still waiting for a response.
     --   slow_clients  the number of slow connections of each client IP that has too many
     --   excess        the slots of those connections
-    --   incomplete    the slots of the remaining connections that have no admitted request
+    --   incomplete    the slots of the other slow connections whose request has not been admitted yet
     --   pooled        the slots of idle connections to backends
     --   idle_streams  the number of slots that the streams of idle HTTP/3 clients take
     function _M.census()
@@ -227,7 +228,9 @@ return function(shape, trusted_cidrs)
             idle_streams = 0,
         }
         -- First pass: classify every slot, and set aside the connections whose request has not fully arrived.
-        local has_backend = {} -- the key is log.connection, the serial number of the client's connection
+        -- has_backend is the set of the clients that have a backend connection. A client is identified by log.connection, which is the
+        -- serial number of its connection. Its backend connections share its log, and so show the same number.
+        local has_backend = {}
         local unfinished_slots = {}
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
@@ -245,7 +248,8 @@ return function(shape, trusted_cidrs)
                 table.insert(unfinished_slots, slot)
             end
         end
-        -- Second pass: if such a connection already has a backend, it counts towards its Service. Group the others by client IP.
+        -- Second pass: a connection that was set aside is not slow if it already has a backend, and then counts towards its Service. Group
+        -- the others by client IP.
         local slow_slots_by_ip = {}
         for _, slot in ipairs(unfinished_slots) do
             local c = connection_at(slot)

@@ -86,15 +86,16 @@ function _M.open(deps)
     end
 
     --- Return the index of a variable, or -1 if it has none.
-    -- Each request has an array with one slot for each variable that nginx.conf uses. Reading a slot by index is faster than a lookup
-    -- by name. The lookup does not return the index, but it returns the slot's address, from which the index follows.
+    -- Each request has an array of headgate_value, with one "slot" for each variable that nginx.conf uses. Reading a slot by its index is
+    -- faster than a lookup by name. The lookup by name returns the slot's address, so the index is the distance from the start of the
+    -- array.
     local function index_of(name_struct)
         local value = read_raw_value(name_struct)
         -- For a variable without a slot, nginx allocates a new value at each read, so two reads return different addresses.
         if value == nil or value ~= read_raw_value(name_struct) then
             return -1
         end
-        -- Slot 0 holds $headgate_rate_after. That is a constant, so reading it has no side effect.
+        -- Read slot 0 to get the address of the array's start. That slot holds $headgate_rate_after, whose evaluation has no side effect.
         local array_start = C.ngx_http_get_flushed_variable(get_request(), 0)
         if array_start == nil then
             return -1
@@ -129,8 +130,8 @@ function _M.open(deps)
         name_struct.hash = C.ngx_hash_key(name, #name)
         name_struct.index = -1
         name_structs[name] = name_struct
-        -- Run the self-test up to three times, because other workers may change a counter such as $connections_active between our read and
-        -- that of ngx.var.
+        -- Run the self-test. It fails only after three mismatches in a row, because a single one can be harmless: other workers may change
+        -- a counter such as $connections_active between our read and that of ngx.var.
         if use_ffi then
             use_ffi = matches_ngx_var(name, name_struct) or matches_ngx_var(name, name_struct) or matches_ngx_var(name, name_struct)
         end
@@ -209,23 +210,23 @@ function _M.open(deps)
         end
     end
 
-    --- Set a variable that ngx.var could set, by writing to its slot in the request's array.
+    --- Set a variable by writing directly to its slot in the request's array. Use this only for variables that ngx.var could set too.
     -- @param value a string or a string.buffer
     -- @tparam boolean|nil keep_existing if true, an existing value is not replaced; the ngx.var fallback ignores this argument
     local function set(name, value, keep_existing)
         local name_struct = name_structs[name] or cache_name(name)
         local request_uri = name_structs.request_uri or cache_name("request_uri")
         local length = #value
-        -- Writing directly needs memory for the value. It also needs the indexes of this variable and of $request_uri, whose slot is the
-        -- starting point for finding this variable's slot. Otherwise use ngx.var.
+        -- To write to the slot, we need its address. Reading the variable would return that, but nginx would first evaluate the old value,
+        -- which is wasted work. So read $request_uri instead, and compute the address from its slot. That works only if both variables have
+        -- an index. If they do not, or if there is no memory for the value, fall back to ngx.var.
         local both_indexed = use_ffi and name_struct.index >= 0 and request_uri.index >= 0
         local data = both_indexed and deps.allocate(length)
         if not data then
             var[name] = tostring(value)
             return
         end
-        -- Reading the variable would return its slot too, but nginx would first evaluate the old value, which is about to be replaced. So
-        -- compute the address: if $request_uri has index 4 and this variable has 7, its slot is 3 slots after that of $request_uri.
+        -- For example, if $request_uri has the index 4 and this variable has 7, the slot is 3 slots after that of $request_uri.
         local slot = read_raw_value(request_uri) + (name_struct.index - request_uri.index)
         if not keep_existing or band(slot.bits, VALID) == 0 then
             ffi.copy(data, value, length)
@@ -250,8 +251,8 @@ function _M.open(deps)
             local n = tonumber(C.ngx_atoi(value.data, band(bits, LENGTH_MASK)))
             return n
         end
-        -- $content_length has no value. If a body of unknown length is coming, the variable will get a value later, so nginx flags
-        -- it as not cacheable. This requires that nginx.conf uses the variable.
+        -- $content_length has no value, so there is either no body, or a body of unknown length. In the second case, the variable will get
+        -- a value later, so nginx flags it as not cacheable. We see that flag only because nginx.conf uses the variable.
         local has_no_body = band(bits, NOT_CACHEABLE) == 0
         return has_no_body and 0 or -1
     end

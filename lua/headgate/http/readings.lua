@@ -67,36 +67,37 @@ local function dot_segment_resolver(ending)
 end
 
 local decode = percent_decoder(".") -- the class "." matches every character
--- Decodes the "harmless" escapes, such as %20 for a space. These stand for characters that clients normally encode, and that cannot change
--- a path's structure. The class matches everything except the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? #
--- %.
+-- Decodes the "harmless" escapes, such as %20 for a space. An escape is harmless if clients normally encode its character, and decoding it
+-- cannot change a path's structure. So the class excludes the unreserved characters (letters, digits and ._~-), which clients do not need
+-- to encode, and it excludes the delimiters (/\;?#%).
 local decode_harmless_escapes = percent_decoder("[^%w._~/\\;?#%%-]")
 
--- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`.
--- The comments name software that behaves this way.
+-- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`. The comments give the effect, and
+-- name software or standards that behave this way.
 local STEPS = {
-    { trigger = "%", normalize = decode }, -- nginx, WSGI, PHP
-    { trigger = "%", normalize = percent_decoder("[^/]") }, -- Go's ServeMux, Spring
-    { trigger = "%", normalize = percent_decoder("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
-    { trigger = "%2", normalize = percent_decoder("%.") }, -- the URL standard
-    { trigger = "\\", normalize = replacer("\\", "/") }, -- the URL standard, IIS
-    { trigger = ";", normalize = replacer(";[^/]*", "") }, -- servlet containers
-    { trigger = "//", normalize = replacer("//+", "/") },
-    { trigger = "//", normalize = replacer("^//+[^/]*/?", "/") }, -- URL parsers read //name as a host
-    { trigger = "/.", normalize = dot_segment_resolver("/") },
-    { trigger = "/.", normalize = dot_segment_resolver("") }, -- Go's path.Clean
-    { trigger = ";", normalize = truncate_at(";") }, -- Fastify
-    { trigger = "#", normalize = truncate_at("#") },
-    { trigger = "?", normalize = truncate_at("?") }, -- after a proxy that decodes
+    { trigger = "%", normalize = decode }, -- decodes all escapes: nginx, WSGI, PHP
+    { trigger = "%", normalize = percent_decoder("[^/]") }, -- decodes all but %2F: Go's ServeMux, Spring
+    { trigger = "%", normalize = percent_decoder("[%w._~-]") }, -- decodes only unreserved characters: RFC 3986 section 6.2.2.2
+    { trigger = "%2", normalize = percent_decoder("%.") }, -- decodes only %2E, the dot: the URL standard
+    { trigger = "\\", normalize = replacer("\\", "/") }, -- /a\b becomes /a/b: the URL standard, IIS
+    { trigger = ";", normalize = replacer(";[^/]*", "") }, -- /a;x/b becomes /a/b: servlet containers
+    { trigger = "//", normalize = replacer("//+", "/") }, -- /a//b becomes /a/b
+    { trigger = "//", normalize = replacer("^//+[^/]*/?", "/") }, -- //a/b becomes /b: URL parsers read //a as a host
+    { trigger = "/.", normalize = dot_segment_resolver("/") }, -- /a/b/.. becomes /a/
+    { trigger = "/.", normalize = dot_segment_resolver("") }, -- /a/b/.. becomes /a: Go's path.Clean
+    { trigger = ";", normalize = truncate_at(";") }, -- /a;x/b becomes /a: Fastify
+    { trigger = "#", normalize = truncate_at("#") }, -- /a#b becomes /a
+    { trigger = "?", normalize = truncate_at("?") }, -- /a?b becomes /a: a backend behind a proxy that has decoded %3F to "?"
     { trigger = "%00", normalize = truncate_at("%%00") }, -- C strings end at a zero byte
     { trigger = "%0", normalize = truncate_at("%%0[aA]") }, -- a regex whose "$" or "(.*)" stops at a line feed
     { trigger = "%0", normalize = truncate_at("%%0[dD]") }, -- the same for a carriage return
 }
 
---- List the readings of a request target.
--- @tparam string target as the backend gets it
--- @tparam boolean|nil keep_harmless_escapes if true, the list also has readings in which an escape such as "%20" stays encoded
--- @treturn table|nil paths, to be given to the router; nil if there are too many
+--- List the readings of a request target. The first reading is the target's own path.
+-- @tparam string target the path and query, as the backend gets them
+-- @tparam boolean|nil keep_harmless_escapes normally, harmless escapes are decoded first, so "/my%20files" has only the reading
+--   "/my files". If this is true, the list also has the reading "/my%20files".
+-- @treturn table|nil the paths, which the caller can look up in the router; nil if there are too many
 function _M.of_path(target, keep_harmless_escapes)
     local sent_path = match(target, "^/[^?]*") or "/"
     local first = keep_harmless_escapes and sent_path or decode_harmless_escapes(sent_path)
@@ -129,7 +130,8 @@ end
 -- backend might do. Any delimiter that a backend may recognize ends the segment.
 function _M.has_parent_segment(path)
     local decoded = decode(decode(path)) .. "/"
-    -- Look for a slash or backslash, then "..", and then one of / \ ; ? # % or a control character.
+    -- Look for a slash or backslash, then "..", and then one of / \ ; ? # % or a control character. The "%" covers escapes such as %00,
+    -- which stay encoded.
     return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
 end
 

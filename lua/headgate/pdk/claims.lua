@@ -1,7 +1,8 @@
 --- Reads and matches the claims of an authenticated client, such as the claims of a JWT.
 --
--- The module also keeps login sessions small. reader() and matcher() record on the route which claims they need, and reduce() later
--- drops the others. For example, if a user is in 200 groups and the route only checks for "admin", the session stores only that group.
+-- The module also keeps login sessions small. When a route's filters are built, they call reader() and matcher(), which record in
+-- route.needed_claims which claims the route uses. At a login, reduce() drops all other claims. For example, if a user is in 200 groups and
+-- the route only checks for "admin", the session stores only that group.
 local user = require "headgate.pdk.user"
 
 local concat, find, format = table.concat, string.find, string.format
@@ -66,15 +67,15 @@ end
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
--- A condition names a claim and the values that it may have. A policy may list thousands of values, and apply to many routes. All these
--- routes receive the same Lua table for a condition. So the two caches below use tables as keys, and build each set of values only once.
--- The keys are weak, so an entry is garbage collected when its policy is gone.
+-- A condition is a list of a claim's name and the values that the claim may have, such as { "groups", "admin", "ops" }. One condition may
+-- have thousands of values and apply to many routes, so the two caches below build each set of values only once. The condition's table
+-- itself can be the cache key, because all those routes receive the same Lua table. The keys are weak, so an entry is garbage collected
+-- when its policy is gone.
 local WEAK_KEYS = { __mode = "k" }
 local sets_by_condition = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
 
---- Return the values of a condition as a set. Email addresses are converted to lower case.
--- @tparam table condition the name of a claim, followed by its values, such as { "groups", "admin", "ops" }
+--- Return the values of a condition as a set, such as { admin = true, ops = true }. Email addresses are converted to lower case.
 local function wanted_values(condition)
     if not sets_by_condition[condition] then
         local claim_name = condition[1]
@@ -106,8 +107,9 @@ local function union(a, b)
     return unions[a][b]
 end
 
---- Record that a route needs a claim.
--- @param values the set of values that the route checks for, or WHOLE_CLAIM
+--- Add a claim to route.needed_claims. If several filters of the route use the same claim, the route needs everything that any of them
+-- needs.
+-- @param values the set of values that one filter checks for, or WHOLE_CLAIM
 local function record_needed_claim(route, name, values)
     local needed = route.needed_claims or {}
     route.needed_claims = needed
@@ -251,8 +253,8 @@ function _M.needed_by(route)
     return route.needed_claims or NONE
 end
 
---- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by().
--- Lists keep only the values that the route checks for.
+--- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by(). A list
+-- keeps only the values that the route checks for, unless the route needs the whole claim.
 function _M.reduce(claims, needed)
     local kept = { sub = claims.sub, iss = claims.iss }
     for name, wanted in pairs(needed) do
@@ -267,7 +269,7 @@ function _M.reduce(claims, needed)
             end
             value = list
         end
-        kept[name] = value
+        kept[name] = value -- a nested claim is stored under its full name, such as "realm_access.roles", which find_claim tries first
     end
     user.keep(claims, kept) -- adds the claims that describe the user, such as the email address
     return kept

@@ -4,7 +4,7 @@
 -- sensitive headers with this module. For each request, route/entry.lua then removes them before any filter runs. There are two kinds:
 --
 --   identity header   The backend trusts it, so a value from the client is forged. Example: X-User.
---   credential        It proves who the client is. Example: X-Api-Key.
+--   credential        It proves who the client is. Example: X-Api-Key. A credential that has been removed is called "withheld".
 --
 -- A credential goes through these steps:
 --   1. withhold() moves it from the request's headers to the table r.withheld, where `r` is the request object.
@@ -45,8 +45,8 @@ end
 --- Declare a header that carries the credential of a check.
 -- @tparam table check
 --   id: the name of its policy or filter
---   owner: a number for the level at which the check is attached. It grows from the outer to the inner level: global configuration,
---     Gateway, ListenerSet, route.
+--   owner: the level at which the check is attached, as a number from the outermost to the innermost level: 1 for headgate.yaml,
+--     2 for the Gateway, 3 for the ListenerSet and 4 for the route
 --   recognizes: an optional function(r) for a header that may also be meant for the backend, such as Authorization.
 --     The header is then withheld only if the function returns true.
 --   forwarded: true if the check later passes the header to the backend (see declare_handover)
@@ -64,8 +64,8 @@ function _M.declare_handover(route, hand_over)
     table.insert(route.handovers, hand_over)
 end
 
---- Report whether a check that wants to pass a withheld header to the backend may do so. It may only if every other check that has declared
--- this header also forwards it.
+--- Report whether a check may pass a withheld header on to the backend. All other checks that have declared the header must agree. For
+-- example, if two policies read Authorization and only one of them forwards it, the backend does not get it.
 -- @tparam string id of the check, as for declare_credential()
 function _M.may_forward(route, name, id)
     for _, check in ipairs(route.credential_headers[name]) do
@@ -76,7 +76,8 @@ function _M.may_forward(route, name, id)
     return true
 end
 
---- @treturn string|nil the first value of a withheld header
+--- Read a withheld header. Other modules call this function as credentials.withheld().
+-- @treturn string|nil the first value; nil if the header was not withheld
 -- @treturn number how often the client sent it
 local function read_withheld(r, name)
     local value = r.withheld and r.withheld[name]
@@ -116,27 +117,27 @@ end
 --- Report whether the running check may show a withheld header to an authentication server or a plugin.
 -- It may show its own credential, and the credentials of checks at inner levels. For example, the Gateway's authentication server
 -- may see a route's API key, but a route's authentication server must not see the Gateway's API key.
--- @tparam string|nil id of the running check, as for declare_credential()
+-- @tparam string|nil id of the running check, as for declare_credential(); nil for a plugin, which has no credential of its own
 function _M.may_disclose(r, name, id)
     local declaring_checks = (r.route.credential_headers or NONE)[name]
-    local running_check = r.step -- the check that is being run for this request; nil before the checks begin
-    if not declaring_checks or not running_check then
+    local running_step = r.step -- the group of checks that is running, whose level is in `owner`; nil before the checks begin
+    if not declaring_checks or not running_step then
         return false
     end
     if _M.identity_setter(r.route, name) == "policy" then
         return false -- the header is also an identity header, so the server could mistake the client's value for a verified one
     end
     for _, check in ipairs(declaring_checks) do
-        -- Refuse if the header is also the credential of another check at the same level or at an outer level (a lower owner).
-        if check.id ~= id and check.owner <= running_check.owner then
+        -- Refuse if the header is the credential of another check at the same level or at an outer level, which has a lower number.
+        if check.id ~= id and check.owner <= running_step.owner then
             return false
         end
     end
     return true
 end
 
---- Temporarily restore the withheld headers that the check may disclose, and call callback(conf, r).
--- The callback may yield, but must not end the request.
+--- Call callback(conf, r) with the withheld headers back in the request, as far as may_disclose() allows that for the check `id`. The
+-- callback typically sends the request's headers to an authentication server. It may yield, but must not end the request.
 -- @return the callback's result, which must not be nil or false
 function _M.with_disclosed(r, id, callback, conf)
     if not r.withheld then
@@ -163,7 +164,7 @@ end
 --- Read the Cookie header, including the gateway's login cookies, which are credentials too.
 -- The function does not read $http_cookie, because nginx may cache that variable on its first read. Filters would then still find the login
 -- cookies in the variable after remove_sessions() has removed them from the header.
--- @tparam function find_header find_header(name, wrap) returns the header's first value, built with wrap, and the number of values
+-- @tparam function find_header find_header(name, span.of) returns the header's first value as a span, and the number of values
 -- @return a string, a span (a string-like view of nginx's memory, which avoids a copy), or nil
 function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)

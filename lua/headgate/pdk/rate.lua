@@ -6,8 +6,8 @@
 -- bucket's level (bucket.step). With a burst of 4, the bucket holds 500,000 (bucket.depth). Five requests at once fill the bucket,
 -- and 0.1 s later there is room for one more.
 --
--- Several edge hosts (gateway machines) can share a limit. Each has its own copy of the bucket. It reports the requests that it allows
--- with group:add_rate_usage(), and adds the requests of the other hosts with charge().
+-- Several edge hosts can share a limit. Each host then has its own copy of the bucket. A host reports the requests that it has allowed with
+-- group:add_rate_usage(), and the other hosts add those requests to their copies with charge().
 --
 -- `store` has the interface of an nginx shared dict, and `key` identifies the client.
 local floor, max = math.floor, math.max
@@ -17,11 +17,13 @@ local _M = {}
 local MICROSECONDS = 1e6
 -- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
 local MIN_TTL = 0.001
--- How long a key may normally outlive the time at which its bucket is empty. fill() deletes a key that has stayed for longer.
+-- A key should expire when its bucket is empty, but may normally be late by this much. fill() deletes a key that is later than that.
 local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS
 
--- A shared limit needs two more keys per client, whose names are the client's key plus a suffix.
--- The first key exists if the hosts together have allowed more requests than fit into the bucket. Its value is the number of hosts.
+-- Hosts that share a limit learn each other's counts with a delay, so together they may "overfill" a client's bucket: they allow more
+-- requests than fit into it. Two more keys per client deal with that. Their names are the client's key plus a suffix.
+--
+-- The first key marks a recent overfill. Its value is the number of hosts that share the limit.
 local OVERFILLED_SUFFIX = "!"
 local OVERFILLED_SECONDS = 2 -- how long that key remains after the level is back within the bucket's depth
 -- The second key is a small "pacing" bucket, with which this host spreads out the client's requests after such an overfill.
@@ -66,7 +68,8 @@ local function expire_when_empty(store, key, level)
     store:expire(key, max(0, level) / MICROSECONDS + MIN_TTL)
 end
 
--- Add one request to a bucket if it fits. Return whether it fits and, if known, how many requests are ahead of it.
+-- Add one request to a bucket if it fits. Return whether it fits, and how many requests are ahead of it. The second result is nil if the
+-- store is full, or if another worker has filled the bucket at the same moment.
 local function try_take(store, key, step, depth, now)
     -- Check before writing, so that a flood of rejected requests cannot crowd out a request that is within the limit.
     local level = (store:get(key) or now) - now
@@ -83,7 +86,7 @@ local function try_take(store, key, step, depth, now)
         return false
     end
     expire_when_empty(store, key, level)
-    return true, level / step - 1
+    return true, level / step - 1 -- the level includes this request, so subtract it
 end
 
 --- Spread out the requests of a client that exceeds a shared limit. Return false if this request must be rejected.
@@ -106,7 +109,8 @@ local function take_from_pacing_bucket(store, key, bucket, requests_ahead, now)
 end
 
 --- Add the requests that another host has allowed. This may overfill the bucket, in which case the client has to wait longer.
--- @tparam table report describes those requests as one large request: report.step is their sum, and report.depth is the bucket's depth
+-- @tparam table report the other host's requests: report.step is the microseconds that they add together, and report.depth is the
+--   bucket's depth
 -- @tparam number now_seconds the monotonic time
 -- @tparam number host_count the number of hosts that are currently counting
 function _M.charge(store, key, report, now_seconds, host_count)
@@ -129,14 +133,14 @@ end
 -- @tparam table bucket the result of bucket()
 -- @tparam number now_seconds the monotonic time
 -- @treturn boolean true if the request is allowed
--- @treturn number|nil how many requests are ahead of this one in the bucket; nil if it was
---   rejected in a race with another worker or host
+-- @treturn number|nil how many requests are ahead of this one in the bucket; nil if the request was rejected by the pacing bucket,
+--   by a full store, or in a race with another worker
 function _M.take(store, key, bucket, now_seconds)
     local now = floor(now_seconds * MICROSECONDS)
     local fits, requests_ahead = try_take(store, key, bucket.step, bucket.depth, now)
     if fits and bucket.group then
         if not take_from_pacing_bucket(store, key, bucket, requests_ahead, now) then
-            store:incr(key, -bucket.step)
+            store:incr(key, -bucket.step) -- take the rejected request out of the main bucket again
             return false
         end
         bucket.group:add_rate_usage(key, bucket.step, bucket.depth, store.namespace) -- tells the other hosts

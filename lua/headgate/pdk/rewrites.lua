@@ -1,6 +1,7 @@
 --- Inverts the routing rules of a host: given a path that a backend receives, it finds the request paths that lead there.
--- exceptions.lua needs this for paths that a policy exempts from its access checks. A rewrite could otherwise lead such a path to a backend
--- path that is protected when it is requested through another rule.
+-- exceptions.lua needs this for a policy's `except` list, which exempts paths from the policy's access checks. Suppose that /public is
+-- exempt, and a rule rewrites /public/admin to /admin. If a protected rule leads to the backend's /admin too, the request must lose its
+-- exemption.
 --
 -- Each rule is reduced to a mapping of one literal prefix to another. For example, the path "/api(/|$)(.*)" with
 -- "rewrite-target: /v1/$2" becomes { request_prefix = "/api", backend_prefix = "/v1/" }. Inverting that mapping for the backend path
@@ -47,8 +48,8 @@ local function rewritten_prefix(route)
     elseif not route.rewrite then
         return nil
     end
-    -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" is a list of the text "/v1/" and the number 2. Collect
-    -- the text up to the first capture group or the query, and merge repeated slashes in it.
+    -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" is the list { "/v1/", 2 }. Collect the text up to the
+    -- first capture group or the query, and merge repeated slashes in it. Without a capture group, that text is the whole path.
     local literal = "/"
     for _, part in ipairs(route.rewrite) do
         if type(part) == "number" then -- a number stands for a capture group
@@ -68,8 +69,8 @@ function _M.service_of(upstream)
     return upstream:match("^[^/]*/[^/]*") or upstream
 end
 
---- Return the upstream IDs of a route. A misconfigured route (`unavailable`) rejects all requests and has no upstream.
--- For such a route, return the "namespace/service" that it was meant to reach.
+--- Return the upstream IDs of a route. A closed route (unavailable == true) rejects all requests and has no upstream. For such a route,
+-- return the "namespace/service" that it was meant to reach.
 local function upstreams_of(route)
     if route.unavailable ~= true then
         return route.backends or { route.backend } -- a route has either several upstreams or a single one
@@ -77,7 +78,7 @@ local function upstreams_of(route)
         local namespace, service = route.source[2], route.source[4] -- source is { kind, namespace, name, service, port }
         return { namespace .. "/" .. service }
     end
-    -- A route without `source` has the same facts in its metrics label: "HOST\nNAMESPACE/NAME\nSERVICE\n...".
+    -- The router usually drops `source` to save memory. The route's metrics label has the same facts: "HOST\nNAMESPACE/NAME\nSERVICE\n...".
     local namespace, service = (route.label or ""):match("\n([^/\n]*)/[^\n]*\n([^\n]*)")
     if not namespace then
         return {}
@@ -110,8 +111,8 @@ local function each_rule(host, visit)
         return
     end
     -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
-    -- The router keeps some paths in an optional second table of the same format, host.paths.outrankable. That table only exists for the
-    -- precedence of paths, which does not matter here.
+    -- The prefixes over which a regex may take precedence are in an optional second table of the same format, host.paths.outrankable.
+    -- Precedence does not matter here, so both tables are treated alike.
     for _, paths in ipairs({ host.paths, host.paths.outrankable }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do
@@ -140,7 +141,7 @@ local function mappings_of(host)
         end
         local mapping = {
             request_prefix = request_prefix,
-            backend_prefix = backend_prefix:lower(), -- invert ignores case
+            backend_prefix = backend_prefix:lower(), -- the function invert() compares it without regard to case
             is_whole_path = is_whole_path, -- true if nothing can follow backend_prefix
             has_rewrite = has_rewrite,
             policies = policies_with_exceptions(route),
@@ -170,13 +171,14 @@ local function invert(mapping, backend_path)
     return (path:gsub("//+", "/"))
 end
 
---- List the request paths that lead to a backend path through a protected rule. A rule is protected if it has the given policy. An
--- unavailable route counts as protected too (fail closed), because no request is supposed to get through it.
+--- List the request paths that lead to a backend path through a protected rule. A rule is protected if it has the given policy. A closed
+-- route counts as protected too (fail closed), because no request is supposed to get through it.
 -- @tparam table hosts the hosts whose rules can match the request
 -- @tparam string policy the name of a policy that has an `except` list
 -- @tparam string upstream the ID of the request's upstream; only rules for the same Service count
 -- @tparam string backend_path a decoded path, as the upstream gets it
--- @treturn table a list such as { { path = "/api/users", prefix = "/api" } }, where prefix is the rule's request_prefix
+-- @treturn table a list such as { { path = "/api/users", prefix = "/api" } }, where path is a request path, and prefix is the literal
+--   start of the rule's path
 function _M.sources(hosts, policy, upstream, backend_path)
     local sources = {}
     for _, host in ipairs(hosts) do

@@ -32,8 +32,8 @@ local COMPUTED = {
     end,
 }
 
---- nginx takes $remote_user from the Authorization header. But a policy may have removed that header to hide the password from the
--- backend. In that case, take the user name from the saved copy of the header.
+--- nginx takes $remote_user from the Authorization header. But a policy may have removed that header to hide the password from the backend.
+-- In that case, take the user name from the saved copy of the header, which removed_header returns.
 function COMPUTED.remote_user(r)
     local authorization = removed_header(r, "authorization") or ""
     local encoded = authorization:match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
@@ -48,7 +48,7 @@ for name, index in pairs({ namespace = 2, ingress_name = 3, service_name = 4, se
     COMPUTED[name] = function(r) return r.route.made_by[index] end
 end
 
--- Expose the client certificate only if this route has verified it. In that case, filter/clientcertificate/handler.lua sets
+-- Expose the client certificate only if the request's route has verified it, which filter/clientcertificate/handler.lua records in
 -- r.client_certificate. nginx's own variables are not enough, because the TLS handshake may have been for another host, which trusts other
 -- CAs.
 for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
@@ -69,7 +69,8 @@ local function parts_of(text)
     return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
 end
 
--- Return a function(buffer, r) that appends the value of one variable.
+-- Return a function(buffer, r) that appends the value of one variable. The value becomes a Lua string only if Lua has to compute or escape
+-- it.
 local function variable_writer(name, escape)
     if COMPUTED[name] or escape then
         local read = _M.reader(name)
@@ -119,7 +120,8 @@ end
 -- @tparam function|nil escape function(value, name), applied to the value of each variable
 -- @treturn function function(r), which returns the expanded text
 function _M.compile(text, extra_variables, escape)
-    -- Literals and variables alternate in `parts`. For example, "a${host}b" gives { "a", "", "b" }, and names is { "host" }.
+    -- `parts` has a literal text at each odd position, and room for a variable's value at each even position. For example, "a${host}b"
+    -- gives parts = { "a", "", "b" } and names = { "host" }.
     local parts, names, readers = {}, {}, {}
     for literal, name in parts_of(text) do
         parts[#parts + 1] = literal
@@ -132,7 +134,7 @@ function _M.compile(text, extra_variables, escape)
     if #readers == 0 then
         return function() return text end
     end
-    -- The function never yields, so all requests can reuse `parts`. Its even positions receive the values of the variables.
+    -- All requests can fill in the same table `parts`, because the function never yields to another request.
     return function(r)
         for i = 1, #readers do
             local value = readers[i](r) or ""

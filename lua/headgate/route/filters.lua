@@ -5,13 +5,17 @@
 -- A request goes through these stages:
 --
 --   1. enter() removes forged identity headers and hides credentials.
---   2. The "first" hooks may respond without a backend, for example with a redirect.
---   3. access.run runs the access checks level by level: those of headgate.yaml, the Gateway, the ListenerSet and the route.
+--   2. The "arrived" and "first" hooks may respond without a backend, for example with a redirect.
+--   3. access.run runs the access checks in four levels: those of headgate.yaml, the Gateway, the ListenerSet and the route.
 --   4. The "choose" and "send" hooks pick the backend and change the request.
---   5. exit.permits verifies that the checks still cover the request, because a filter may have changed its path since then.
+--   5. exit.permits verifies that the checks still cover the request, because a filter may have changed its path since stage 3.
+--   6. The "ready" hooks see the final request, and nginx sends it to the backend.
 --
--- Stage 1 runs while the request is routed. Stages 2 to 5 run after an internal redirect to the route's nginx location, which also calls
+-- Stage 1 runs while the request is routed. The other stages run after an internal redirect to the route's nginx location, which also calls
 -- header(), body() and log(). run_early() saves that redirect where it can.
+--
+-- The router gives each request two fields that are used throughout this file. r.phase holds the router's own functions, such as forward(),
+-- and r.stamp is the version of the configuration.
 local access = require "headgate.route.access"
 local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
@@ -20,9 +24,9 @@ local plans = require "headgate.route.plan"
 
 local _M = {}
 
--- r.step records how far the access checks have got. `owner` is the level of stage 3, counted from 1, and `position` is the check within
--- that level. r.step is nil or false before the checks begin. NO_CHECK_PASSED comes before every real step, so a request with this value
--- counts as having passed no check.
+-- r.step records how far a request has got in the access checks, and is nil or false before they begin. In a step, `owner` is the level (1
+-- to 4), and `position` is the place in the running order of all steps. NO_CHECK_PASSED comes before every real step, so it means that the
+-- checks have begun, but none was passed.
 local NO_CHECK_PASSED = { owner = 0, position = 0 }
 local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1 -- access.ROUTE is the number of the last level, that of the route
 local UNKNOWN_LENGTH = -1
@@ -34,7 +38,8 @@ function _M.load(pdk)
     local filter_kinds = {}
     for i, filter in ipairs(filter_list) do
         local handler = filter.handler
-        -- Two filters may share one configuration. `part` then names the field of it that must be set for this filter to run.
+        -- Two filters may share their settings, as the password check and the authentication server do. `part` then names the field of the
+        -- settings that must be set for this filter to run.
         filter_kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
     return filter_kinds
@@ -53,7 +58,6 @@ local function respond_before_checks(r, plan)
     end
     local listener_scheme = r.listener
     if route.to_https and listener_scheme ~= "https" then
-        -- r.phase holds the router's functions. r.stamp is the version of the configuration.
         local redirected = r.phase.redirect_to_https(route.to_https, r.get("host"), r.path, listener_scheme, r.stamp)
         if redirected then
             return true
@@ -64,22 +68,26 @@ local function respond_before_checks(r, plan)
     end
 end
 
---- Reject a request whose access checks have passed, but have turned out not to cover it.
+--- Reject a request that has passed its access checks, but should not have, for example because a filter has changed its path.
 local function reject_after_checks(r, reason)
-    r.step = NO_CHECK_PASSED
+    r.step = NO_CHECK_PASSED -- so that exit.permits does not let the request reach the route's error page Service either
     r:note(reason) -- for the output of `headgate explain`
     return r:answer(403, "forbidden")
 end
 
 --- Let another upstream send the error page of a request.
--- @tparam table destination has the upstream's `id`, the request `target`, and two flags: `protected` if access control protects its
---   Service, and `of_administrator` if the administrator has configured it
+-- @tparam table destination
+--   id                the ID of the upstream that has the page
+--   target            the path and query of the page
+--   protected         true if some route protects this upstream's Service with access checks
+--   of_administrator  true if it is the error backend that the administrator has set in headgate.yaml
 -- @treturn boolean true if the request was sent there, or was answered by a check
 local function fetch_error_page(r, destination)
     -- Suppose that a snippet says "return 404" before any check has run, and the route names a Service for its error pages. That Service
-    -- would get a request that has bypassed the Gateway's checks. So first run the checks of the levels above the route.
-    -- There are two exceptions. The administrator's own error backend needs no checks. And for a protected Service, the checks would be
-    -- pointless, because exit.permits refuses it anyway.
+    -- must not get a request that has bypassed the Gateway's checks. So first run the "outer" checks, which are those of the levels above
+    -- the route.
+    -- They are skipped in two cases. The administrator's error backend may get any request. And exit.permits refuses a protected Service
+    -- anyway, because the request has not passed all checks of the route.
     local checks_have_begun = r.step
     local needs_outer_checks = not checks_have_begun and not destination.protected and not destination.of_administrator
     local rejected = needs_outer_checks and access.run(r, LAST_LEVEL_BEFORE_ROUTE)
@@ -87,7 +95,7 @@ local function fetch_error_page(r, destination)
         return true
     end
     return exit.permits(r, "error_page", destination)
-        and r.phase.divert(r, destination.id, destination.target)
+        and r.phase.divert(r, destination.id, destination.target) -- proxies the request to that upstream
 end
 
 --- Copy the state that self.leave(), at the end of this file, has saved into the new request object. A request "restarts" when it is routed
@@ -120,10 +128,10 @@ end
 --- Create the filter runner of a worker.
 -- @tparam table deps
 --   kinds                   all filters, as returned by load()
---   place                   returns a key that identifies the current request
+--   place                   returns a key that identifies the current request; a later request may get the same key
 --   state                   the pushed configuration; its stamp() identifies the current version
 --   report                  reports routes whose filters cannot be built
---   exit                    ngx.exit
+--   exit                    ngx.exit (not to be confused with the module `exit` above, which is part of access control)
 --   metatable               gives request objects their methods; see pdk/request.lua
 --   fallback_header_filter  an optional header filter for requests that have no filters
 --   odd_headers             true if nginx accepts header names such as X_User
@@ -134,6 +142,7 @@ function _M.new(deps)
     -- Both tables are indexed by request key. They replace ngx.ctx, which every internal redirect would clear.
     local requests = {}
     local saved_for_restart = {}
+    -- A request's methods reach this table as r.runner. For example, r:divert() calls fetch_error_page.
     local self = { permits = exit.permits, divert = fetch_error_page }
 
     --- Return the plan of the request's route, and build it on first use.
@@ -160,8 +169,7 @@ function _M.new(deps)
         return plan.refuses and plan.refuses(setmetatable(r, request_mt))
     end
 
-    --- Register the request object that the router has created, so that nginx's later phases find it. r.phase holds the router's
-    -- functions, such as forward().
+    --- Register the request object that the router has created, so that nginx's later phases find it.
     -- @treturn boolean false if this worker cannot run the filters
     function self.begin(r)
         if not get_or_build_plan(r) then
@@ -191,7 +199,7 @@ function _M.new(deps)
     end
 
     --- Build the plans of the given routes of a host.
-    -- @treturn table the routes whose filters were built successfully
+    -- @treturn table the routes whose plans were built successfully
     function self.prepared(host, routes)
         local ready = {}
         for _, route in ipairs(routes) do
@@ -228,14 +236,15 @@ function _M.new(deps)
         if not (r and r.route.plan.error) then
             return deps.exit(status)
         end
-        -- real_status corrects nginx's 502, for example to 504 after a timeout.
+        -- nginx reports 502 whenever the balancer gives up. real_status corrects that, for example to 504 after a timeout. r:error_page
+        -- stores the corrected status in r.status, and runs the "error" hooks.
         local has_page = r:error_page(r:real_status(status))
         if not has_page then
             return deps.exit(r.status)
         end
     end
 
-    --- Run stages 2 to 5.
+    --- Run stages 2 to 6.
     -- @tparam boolean|nil has_plain_headers true if the request is known to have no header that needs special handling, such as Upgrade
     local function run_request_hooks(r, has_plain_headers)
         local phase, route = r.phase, r.route
@@ -244,8 +253,8 @@ function _M.new(deps)
         if responded then
             return
         end
-        -- A rule may match on an identity header, such as "X-User: ann". The router has matched the value that the client sent, before any
-        -- check. So that value must equal the identity that the checks have verified since.
+        -- A rule may match on a header that a policy sets to the verified identity, such as "X-User: ann". But the router has chosen the
+        -- rule before any check, by the value that the client sent. So reject the request if the checks have since found another identity.
         if route.matched_identity and matched_identity.is_forged(r) then
             return reject_after_checks(r, "the rule matches on a header of forward, and the client has "
                 .. "sent a value that the policy has not verified")
@@ -265,14 +274,15 @@ function _M.new(deps)
         if responded then
             return
         end
-        -- Reject a URL that a backend could read as a path with other checks, such as /public/..;/admin. That can only happen if the router
-        -- has already found the URL suspicious (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
+        -- Reject a URL that a backend could read as a path with other checks, such as /public/..;/admin. This is needed only if the router
+        -- has found the URL suspicious (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
         local maybe_ambiguous = r.readings_examined or r.rerouted
         responded = maybe_ambiguous and phase.reject_if_ambiguous(r)
         if responded then
             return
         end
-        -- This only prepares the backend request. nginx sends it after this phase, so the hooks below can still change or stop it.
+        -- forward() only prepares the backend request. nginx sends it after this function has returned, so the hooks below can still change
+        -- or stop it.
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
         responded = plan.send and plan.send(r)
@@ -294,7 +304,7 @@ function _M.new(deps)
     --- Run the filters in the nginx location of the route.
     function self.run()
         local r = requests[request_key()]
-        -- r is nil if the route's filters were removed. Such a route keeps using this location until the next reload.
+        -- r is nil if the route has no filters any more. Removing them causes no reload, so the route may still use this location.
         if r then
             run_request_hooks(r)
         end
@@ -311,8 +321,9 @@ function _M.new(deps)
         requests[request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
         local has_plain_headers = r.has_plain_headers
         run_request_hooks(r, has_plain_headers)
-        -- Some changes by a plugin, such as a new body, work only in the route's location, and set r.needs_profile. The filters do not run
-        -- again in that location, because the request was unregistered above.
+        -- The filters are done, but the request may need the internal redirect after all. Some changes by a plugin, such as a new body,
+        -- work only in the route's location, and set r.needs_profile. The filters do not run again there, because the request was
+        -- unregistered above.
         local needs_route_location = r.needs_profile and r.forwarded
         return not needs_route_location
     end
@@ -330,7 +341,7 @@ function _M.new(deps)
         if hook then
             hook(r)
         end
-        if r.last_changes then -- changes that were postponed, so that no filter can undo them
+        if r.last_changes then -- functions that filters have postponed with r:after_filters(), so that no other filter can undo them
             for _, change in ipairs(r.last_changes) do
                 change()
             end

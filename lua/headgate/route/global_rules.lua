@@ -10,7 +10,7 @@
 --   report           reports a regex that does not compile
 --   restart_regexes  resets the request's time budget for regexes
 --   rules            rules:get("global", stamp) returns the result of build(), or nil before the first push
---   router           finds the host and the route of a request
+--   router           finds the host and the route of a request. It is the detailed router, whose routes keep fields such as `source`.
 local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
@@ -46,9 +46,9 @@ local function parse_patterns(list)
     return patterns
 end
 
--- template.compile() needs a table with a reader function for each placeholder. This table creates a reader for any name. For
--- example, NGINX_VARIABLES.host reads $host. A compiled template passes its own argument on to the readers, and this module calls
--- its templates with deps.get.
+-- The variables for template.compile(), which expands header values such as "${host}". It takes a table that maps a variable's name to a
+-- reader function. This table returns a reader for any name, so NGINX_VARIABLES.host reads $host. The reader's argument is deps.get, which
+-- header_filter passes in when it calls expand_value(get).
 local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
@@ -57,7 +57,7 @@ end })
 function _M.build(decoded)
     local headers = {}
     for i, line in ipairs(decoded.setHeaders or NONE) do
-        local name, value = match(line, "^(.-): (.*)$") -- for example "X-Served-For: $host"
+        local name, value = match(line, "^(.-): (.*)$") -- for example "X-Served-For: ${host}"
         headers[i] = {
             name = name,
             expand_value = template.compile(value, NGINX_VARIABLES),
@@ -84,8 +84,7 @@ local function with_request_rules(handler, deps, on_blocked)
         if not patterns then
             return false
         end
-        -- With span.of, `get` returns a span: a string-like view of nginx's memory, which avoids a copy.
-        -- span.look_up(table, span), further down, is the equivalent of table[text].
+        -- Passing span.of makes `get` return a span, which is a string-like view of nginx's memory that avoids a copy.
         local text = get(variable, span.of) or ""
         local regexes = patterns.regexes
         local regex_count = text == "" and 0 or #regexes -- as in nginx, no regex matches the empty text
@@ -101,7 +100,7 @@ local function with_request_rules(handler, deps, on_blocked)
                 return true
             end
         end
-        return patterns.has_literals and span.look_up(patterns.literals, text:lower())
+        return patterns.has_literals and span.look_up(patterns.literals, text:lower()) -- patterns.literals[text:lower()], for a span
     end
 
     -- Return why the request is blocked, or nil. The error message of a failed regex counts as a match, so this fails closed.
@@ -120,9 +119,9 @@ local function with_request_rules(handler, deps, on_blocked)
         if not rules then
             return reasons.exit(ngx, 503, "not-loaded") -- ends the request, and records the reason for the logs
         end
-        -- Compare with true, so that a request is still logged if a regex fails.
+        -- `matches` returns an error message if a regex fails. Compare with true, so that the request is then still logged.
         if matches(rules.unlogged_urls, "request_uri") == true then
-            ngx.var.headgate_log = "0"
+            ngx.var.headgate_log = "0" -- nginx.conf writes the access log only if this variable is not "0"
         end
         deps.restart_regexes() -- the regexes for logging must not use up the request's regex time
         local reason = block_reason(rules)
@@ -136,7 +135,8 @@ local function with_request_rules(handler, deps, on_blocked)
     end
 end
 
--- Wrap the handler so that the nginx variables $headgate_route_* describe the request's route.
+-- Wrap the handler so that it sets the nginx variables $headgate_route_*, which describe the request's route. They are needed only if a
+-- configured format, such as that of the access log, reads them.
 local function with_route_variables(handler, deps)
     local var, get, router = deps.ngx.var, deps.get, deps.router
     return function(scheme)
@@ -144,7 +144,7 @@ local function with_route_variables(handler, deps)
         local route = host and router:match(host, get("uri", span.of))
         local source = route and route.source
         if source then
-            -- Look up the path of the route's rule once, and cache it in the route.
+            -- Find the path that the route was configured with, such as "/cart". That takes a search, so cache the result in the route.
             if not route.rule_path then
                 local _, path = explain.rule(host, route)
                 route.rule_path = path or ""

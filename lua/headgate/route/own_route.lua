@@ -20,15 +20,15 @@ for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
 end
 
---- Check whether a subrequest for `path` may go directly to the backend of `route`. `r` is the client's request.
--- @treturn string|nil why the route cannot take the request
+--- Return why a subrequest for `path` may not go directly to the backend of `route`, or nil if it may. `r` is the client's request.
+-- @treturn string|nil the end of the sentence "it leads to a route of this gateway that ..."
 local function why_unusable(route, r, path)
     local filters = route.steps or NONE -- the settings of the route's filters, by name
     -- If the route's Service does not exist, its error_pages filter sends requests to the default backend instead. That backend may
     -- respond with 200, which must not count as successful authentication.
     local service_is_missing = (filters.error_pages or NONE).missing
-    -- route.unavailable is true if the route fails closed. The field can also have other values, which do not mean that requests are
-    -- rejected. They only mark a route that needs more than plain proxying.
+    -- route.unavailable is true for a closed route, which rejects all requests. It can also be "guarded", for an open route that has checks
+    -- or filters.
     local rejects_all_requests = route.unavailable == true
     local has_backend = route.backend or route.backends
     if rejects_all_requests or service_is_missing or not has_backend then
@@ -38,11 +38,12 @@ local function why_unusable(route, r, path)
         local skip_rule = SKIPPABLE[filter_name]
         local may_skip = skip_rule == true
         if skip_rule and not may_skip then -- skip_rule is a function
-            -- The function also gets the filter's settings on the client's route, to see whether the client has passed the same check.
+            -- The function gets the filter's settings on both routes. For example, a client certificate check on /oauth2/auth may be
+            -- skipped if the client has passed an identical check on /app.
             may_skip = skip_rule(conf, r.route.steps[filter_name], path, r)
         end
         if not may_skip then
-            return "has the step " .. filter_name .. " itself"
+            return "has the step " .. filter_name .. " itself" -- a "step" is a filter
         end
     end
     -- route.pool names the pool of backend connections, which depends on the protocol and the TLS settings.
@@ -63,9 +64,11 @@ end
 -- @tparam string hostname the hostname in the URL
 -- @tparam table subrequest
 -- @tparam table r the client's request
--- @tparam string|nil class the Ingress class in which to look for the route. A class can have an IP address and routes of its own, so
---   this is the class to whose address the hostname resolves. It is "" for the address that the remaining classes share, and nil to use
---   the class of the client's request.
+-- @tparam string|nil class the Ingress class in which to look for the route. A class can have its own IP address with its own routes,
+--   so the address of `hostname` decides which routes apply. The value is one of:
+--     a class name  the hostname resolves to the address of that class
+--     ""            the hostname resolves to the shared address, which serves all classes without an address of their own
+--     nil           use the same class as the client's request
 -- @treturn[1] string the ID of the upstream
 -- @treturn[2] nil
 -- @treturn[2] string error
@@ -84,8 +87,9 @@ function _M.find(deps, hostname, subrequest, r, class)
     -- r.stamp identifies the version of the routing state that the client's request uses.
     local host = deps.router:in_class(class):host(hostname, r.stamp)
     local route, captures
-    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typing
-    -- error in the URL would admit every client. Accept that host only if the URL has the hostname that the client has asked for.
+    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typing error
+    -- in the URL would admit every client. So accept the catch-all host only if the client has asked for the same hostname, as it has with
+    -- the URL https://$host/oauth2/auth.
     if host and (host.name ~= "" or hostname == r.get("host")) then
         route, captures = deps.router:match(host, path)
     end
@@ -108,7 +112,7 @@ function _M.find(deps, hostname, subrequest, r, class)
     if route.peerHost then -- the Host header that is configured for the backend
         subrequest.host = gsub(route.peerHost, "%$host", function() return hostname end)
     end
-    subrequest.tls = route.pool ~= nil -- why_unusable has rejected all pools except "_https"
+    subrequest.tls = route.pool ~= nil -- the pool is either nil (plain HTTP) or "_https", because why_unusable has rejected all others
     -- A route has one backend, or several, of which one is picked at random. route.bounds holds their cumulative weights.
     return route.backend or split.pick(route.backends, route.bounds, deps.random)
 end

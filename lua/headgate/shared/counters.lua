@@ -9,8 +9,8 @@
 -- For example, a counter holds the requests in flight to one endpoint. If one worker calls set(counter, 3) and another calls
 -- set(counter, 2), then sum(counter) returns 5 in every worker.
 --
--- The memory is like a matrix with a row for each counter, and a column ("slot") for each worker. It is cut into "banks" of 256
--- columns, which are spread over two memory mappings:
+-- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
+-- worker claims one when it starts. The matrix is cut into nine "banks" of 256 slots, which are spread over two memory mappings:
 --
 --   base mapping       a header | for each counter, the time of its last find() | bank 0
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
@@ -38,13 +38,14 @@ local COUNTERS = 32768
 -- A bank is an array of 32-bit parts: first the 256 parts of counter 0, then those of counter 1, and so on.
 local PARTS_PER_BANK = COUNTERS * SLOTS_PER_BANK
 local RECORD_BYTES = 128
--- The dict keys for the mappings' addresses. Each key describes the layout, because another release may use a different layout.
+-- The dict keys under which the mappings' addresses are stored. The numbers in a key describe the memory layout, so that a release with
+-- another layout does not find this mapping and misread it.
 local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1/2048/32768"
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
 -- Older releases read these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
--- The indexes of the header's 32-bit fields. EJECTION_EVENTS, CONFIG_VERSION and LOAD_NUMBER have nothing to do with counters. Other
--- modules keep these values in the header, so that they can read them without a lock.
+-- The indexes of the header's 32-bit fields, as in self.head[LOSSES]. EJECTION_EVENTS, CONFIG_VERSION and LOAD_NUMBER have nothing to do
+-- with counters. Other modules keep these values in the header, so that they can read them without a lock.
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
 local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
 local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
@@ -114,7 +115,8 @@ function _M.open(deps)
     }, mt)
 end
 
---- Return a pointer to the parts of a slot. The slot's part of a counter is at the index counter * SLOTS_PER_BANK.
+--- Return a pointer to a slot's part of counter 0. Counters are SLOTS_PER_BANK parts apart within a bank, so the slot's part of any counter
+-- is pointer[counter * SLOTS_PER_BANK].
 local function parts_of(self, slot)
     return self.banks[math.floor(slot / SLOTS_PER_BANK)] + slot % SLOTS_PER_BANK
 end
@@ -167,9 +169,9 @@ local function take_free_slot(self)
     return false
 end
 
---- Raise the header's two numbers of used slots, so that sum() includes `slot`. For example, slot 300 needs all 256 slots of the base
--- mapping, and 45 slots of the extension mapping.
--- @treturn boolean true if the number had to be raised
+--- sum() adds up only the slots that were ever in use. The header has that number of slots for each of the two mappings. Raise both numbers
+-- as far as needed to include `slot`. For example, slot 300 needs all 256 slots of the base mapping, and 45 of the extension mapping.
+-- @treturn boolean true if either number had to be raised
 local function include_slot(self, slot)
     local in_base = math.min(slot + 1, SLOTS_PER_BANK)
     local in_extension = slot + 1 - in_base
@@ -195,9 +197,9 @@ function _M:ensure_slot()
             return false
         end
     end
-    -- No lock protects the number of used slots. Suppose that the workers with the slots 3 and 4 start together. The worker with slot 4
-    -- writes 5, and the worker with slot 3 overwrites that with 4, so sums would miss slot 4. To repair this, a worker that has written the
-    -- number looks for higher slots that have an owner, and includes them too. The loop ends once no write is needed.
+    -- No lock protects the number of used slots, so a worker may lower it by accident. Suppose that the workers with the slots 3 and 4
+    -- start together. The worker with slot 4 writes 5, and the worker with slot 3 overwrites that with 4, so sums would miss slot 4. So
+    -- after each write, a worker looks for higher slots that have an owner, and includes them too. The loop ends once no write is needed.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do
@@ -257,7 +259,7 @@ end
 --- Return the value of a counter: the sum of the parts of all workers.
 function _M:sum(counter)
     local sum = sum_of_bank(self.banks[0], counter, self.head[USED_BASE_SLOTS])
-    local extension_slots = self.head[USED_EXTENSION_SLOTS]
+    local extension_slots = self.head[USED_EXTENSION_SLOTS] -- the used slots of banks 1 to 8 that have not been added yet
     for bank = 1, math.ceil(extension_slots / SLOTS_PER_BANK) do
         sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, SLOTS_PER_BANK))
         extension_slots = extension_slots - SLOTS_PER_BANK

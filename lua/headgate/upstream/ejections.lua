@@ -1,20 +1,22 @@
 --- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
 -- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
 --
--- A worker announces a change by publishing an event. Each event is a numbered key in the dict. The number of the latest event is also kept
--- in a separate counter in shared memory, which takes only 1 ns to read. Workers read that counter whenever they pick a peer, and read the
--- events only if it has changed. So the very next request already knows about another worker's ejection.
+-- A worker announces that a peer's state has changed by publishing an event. Each event is a numbered key in the dict. Reading the dict
+-- takes a lock, so the number of the latest event is also copied to lock-free shared memory (`counters`), where a read takes 1 ns. Workers
+-- read that copy whenever they pick a peer, and read the events only if it has changed. So the very next request already knows about
+-- another worker's ejection.
 --
--- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
--- workers report them only for peers that an event has asked them to "watch".
+-- A peer's consecutive failures are also counted in the dict, and a success in any worker must reset the count. Touching the dict after
+-- every success would be too slow. So a worker that sees a failure asks all workers to "watch" the peer, and workers report successes only
+-- for watched peers.
 --
 -- A peer can also be ejected because it is "silent": it accepts connections, but does not respond to probes (hang_detector.lua).
 --
 -- A peer_key looks like "shop/web/80|10.0.0.1:8080". Besides its value, an entry of a shared dict has an integer called "flags",
 -- which is the last argument of safe_set and the second result of get. Some entries use it for a second number.
 
--- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. A key with this extra TTL may outlive its meaning, so
--- the code compares the time that is stored in it.
+-- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such a key stays long after its ejection has ended,
+-- so the code never relies on the key's existence, and compares the stored time instead.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 -- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"
@@ -39,7 +41,7 @@ local FAILURE_SECONDS = 600
 local EVENT_SECONDS = 60
 -- After a failure, workers watch the peer for this long, and then until their next success.
 local WATCH_SECONDS = 5
--- A worker that is more than this many events behind does not read them one by one.
+-- A worker that is more than this many events behind skips them, and reads the state of all peers again.
 local MAX_EVENTS = 256
 -- The duration of an ejection (its back-off) is randomly extended by up to this fraction, so that peers that were ejected together do not
 -- return together.
@@ -76,8 +78,8 @@ function _M:publish(peer_key)
     end
 end
 
---- Ask all workers to report the successes of a peer. The entry outlives WATCH_SECONDS, because a worker that reads it later must still
--- report one success.
+--- Ask all workers to report the successes of a peer. A worker that reads the entry only after the watch has ended must still report its
+-- next success. So the entry lives as long as the failure count does (FAILURE_SECONDS), and not just for WATCH_SECONDS.
 function _M:watch(peer_key)
     if self.dict:safe_set(WATCHED_UNTIL .. peer_key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
         self:publish(peer_key)
@@ -89,7 +91,7 @@ function _M:watched_until(peer_key)
     return (self.dict:get(WATCHED_UNTIL .. peer_key))
 end
 
---- Note that a watched peer has just responded to a client, so it does not hang.
+--- Note that a watched peer has just responded to a client. hang_detector.lua takes that as proof that the peer does not hang.
 function _M:note_response(peer_key)
     self.dict:safe_set(RESPONDED_AT .. peer_key, self.now(), EVENT_SECONDS)
 end
@@ -171,7 +173,8 @@ function _M:eject(peer_key, policy, now)
         end
         stored = dict:safe_set(dict_key, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
     end
-    -- Remember the count until the peer has been back for as long as the longest back-off.
+    -- Remember the count during this ejection, and then for policy.max more seconds. If the peer fails again within that time, its next
+    -- ejection is longer.
     local remember_seconds = seconds + policy.max
     dict:safe_set(EJECTION_COUNT .. peer_key, ejection_count, remember_seconds + CLOCK_JUMP, ceil(now + remember_seconds))
     dict:delete(FAILURE_COUNT .. peer_key)
@@ -206,7 +209,7 @@ end
 -- @treturn number|nil its stage, if the peer was silent
 function _M:latest(peer_key)
     local ends_at, stage = self.dict:get(EJECTED_UNTIL .. peer_key) -- the stage is stored in the entry's flags
-    return ends_at, stage ~= 0 and stage or nil
+    return ends_at, stage ~= 0 and stage or nil -- the flags are 0 for an ordinary ejection
 end
 
 --- Return the time at which a peer's ejection ends, or nil if the peer is not ejected now.
@@ -226,7 +229,7 @@ function _M:claim_return_report(peer_key, ends_at)
 end
 
 --- Return a peer's history for status output.
--- @treturn number the number of recent ejections
+-- @treturn number the number of recent ejections, including those for silence
 -- @treturn number the number of consecutive failures
 function _M:history(peer_key)
     local failures, expired = failures_of(self, peer_key)
@@ -241,7 +244,7 @@ function _M:read_events(on_event)
     local last = self.dict:get("events") or 0
     local from = self.last_read_event + 1
     self.last_read_event = last
-    -- Repair the copy in shared memory. Two workers that publish at once may have written their numbers in the wrong order.
+    -- Repair the copy of the latest number in `counters`. Two workers that publish at once may have written it in the wrong order.
     if self.counters:events() ~= last then
         self.counters:set_events(last)
     end

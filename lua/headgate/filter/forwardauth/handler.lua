@@ -1,8 +1,9 @@
 --- The filter for the auth-url annotation (the `external` part of basicauth.Filter in Go). It asks an authentication server about the
 -- request `r`, and fails closed: only an explicit success allows the request.
 --
--- If the route also has a password, the basicauth filter has left its result in r.password_status. As with nginx's `satisfy`, one
--- success is enough if conf.any is set; otherwise both checks must pass.
+-- A route may require a password too (conf.password). The basicauth filter then runs first, and leaves its result in r.password_status: 200
+-- for a valid password, and 401 for a wrong one. Both checks must pass, unless conf.any is set. conf.any stands for the annotation
+-- "satisfy: any", with which one success is enough.
 --
 -- The proxy calls hooks.build once before it uses a route's settings (`conf`), hooks.access for each request, and hooks.header for each
 -- response. hooks.access ends the request by returning true, which is the result of r:answer, r:redirect and r:challenge.
@@ -10,7 +11,7 @@ local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 
 local _M = {
-    -- This filter shares its settings with the basicauth filter, and handles conf.external.
+    -- This filter shares its settings with the basicauth filter. It runs only if their field `external` is set.
     part = "external",
     -- These settings do not affect who is allowed. The router leaves them out when it compares the checks of two routes.
     ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
@@ -18,13 +19,14 @@ local _M = {
 
 local EMPTY = {}
 local CHECK_ID = "auth-url"
--- The authentication server's response may replace these headers in the backend request. Other such headers are removed from the client's
--- request, because they could be a forged identity. These two are kept, because clients send them legitimately.
+-- A route can copy headers such as X-User from the authentication server's response into the backend request. A client could forge such a
+-- header, so the proxy removes it from the client's request before any filter runs. These two headers are exempt from that early removal,
+-- because clients send them legitimately.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- Return a fingerprint of the check. The router compares fingerprints to tell whether two routes have the same protection.
--- A variable such as ${namespace} makes equal settings mean different things for different Ingresses. If the settings contain such a
--- variable, the fingerprint also includes the route's Kubernetes object (route.source).
+--- Return a fingerprint of the check, whose settings are `external`. The router compares fingerprints to tell whether two routes have the
+-- same protection. With a variable such as ${namespace}, equal settings mean different checks for different Ingresses. So in that case, the
+-- fingerprint also includes the route's Kubernetes object (route.source).
 function _M.checks(external, route, serialize)
     local fingerprint = serialize(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
@@ -74,8 +76,8 @@ local function authenticate(conf, r, server)
             return password_status, { r.password_challenge } -- the challenge is basicauth's value for WWW-Authenticate
         end
     end
-    -- Call server.check(conf.external, r), which sends the subrequest. hooks.build below declares some headers as credentials of this
-    -- check, and the proxy has therefore removed them from the request. with_disclosed puts them back for the duration of the call.
+    -- Call server.check(conf.external, r), which sends the subrequest. The proxy has removed headers such as X-User from the client's
+    -- request (see hooks.build), but the server may see them. So with_disclosed puts them back for the duration of the call.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     local server_rejected = result.status == 401 or result.status == 403
@@ -93,17 +95,18 @@ function _M.new(pdk)
 
     -- `owner` is the level at which the filter is attached, such as the Gateway or the route.
     function hooks.build(conf, route, owner)
-        -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy not to reject such a client,
-        -- because hooks.access evaluates the allow-list.
+        -- The proxy normally rejects a client that is not on the route's IP allow-list. With "satisfy: any", such a client may still sign
+        -- in. This flag tells the proxy to leave the allow-list to hooks.access.
         conf.checks_allow_list = conf.any
         auth_url.build(conf.external)
-        -- Protect the headers that are copied from the server's response to the backend request, such as x-user. normalized_copied_names
-        -- has their names in normalized spelling, and conf.external.copied has them as they were configured.
+        -- Protect the headers that are copied from the server's response to the backend request. There are two lists of their names, in the
+        -- same order: normalized_copied_names has "x-user" where conf.external.copied has the configured spelling, such as "X-User".
         for _, name in ipairs(conf.external.normalized_copied_names) do
             if not CLIENT_HEADERS[name] then
                 -- The backend trusts this header, so the proxy removes any value that the client sent.
                 credentials.declare_identity(route, name, "server")
-                -- Only the authentication server still gets the client's value. It may be a token that the server exchanges for another.
+                -- Declaring the header as a credential too makes the proxy save the client's value, for the authentication server only. The
+                -- value may be a token that the server exchanges for another.
                 credentials.declare_credential(route, name, { id = CHECK_ID, owner = owner })
             end
         end

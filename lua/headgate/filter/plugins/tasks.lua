@@ -1,5 +1,5 @@
---- Runs the periodic background tasks of Lua plugins (their hook "task"). Each host runs a task once for each policy that uses the
--- plugin; an `entry` describes one such pair.
+--- Runs the periodic background tasks of Lua plugins (their hook "task"). Each host runs a plugin's task separately for each policy that
+-- uses the plugin. Below, an `entry` describes one such task: one plugin in one policy.
 --
 -- The daemon pushes the list of tasks (plugins.TaskList in Go), so tasks start without any request. Only worker 0 runs them. The time
 -- of the next run is kept in shared memory, so it survives a reload or a crash of that worker.
@@ -10,8 +10,8 @@ local _M = {}
 local TASK_LIST = "plugin-tasks"
 -- The delay until the next run: the default if the task returns none, the delay after a failure, and the longest allowed delay.
 local DEFAULT_SECONDS, RETRY_SECONDS, MAX_SECONDS = 60, 10, 86400
--- While a task runs, the scheduler keeps moving its next run to this many seconds from now. If the worker dies, that stops, and the
--- task soon becomes due in the new worker.
+-- While a task runs, the scheduler renews a "lease" every second: it sets the task's next run to this many seconds from now. If the worker
+-- dies, the renewals stop, so the task becomes due in the new worker within this time.
 local LEASE_SECONDS = 10
 -- The most tasks that run at the same time. Each uses one of the worker's 256 timers.
 local MAX_RUNNING = 32
@@ -21,15 +21,15 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 --- Create the scheduler of the tasks.
 -- @tparam table pdk the proxy's services for filters
 -- @tparam table deps
---   load(entry, r): sets entry.loaded_code and entry.settings
+--   load(entry, r): loads the plugin, sets entry.loaded_code and entry.settings, and returns a true value if it has succeeded
 --   prepare(entry): sets entry.title (names the plugin and the policy) and entry.store (the policy's keys in shared memory)
 --   view_mt: the metatable of the API object that a plugin receives
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
-    -- pdk.setting(convert) returns a cache for named objects that the daemon has pushed. cache:get(name, r.stamp) returns the result of
-    -- convert(object, name), where r.stamp is the configuration version. The object TASK_LIST has the names of the tasks, and under each of
-    -- those names there is the task's entry.
+    -- The daemon pushes one object named TASK_LIST with the names of all tasks, and one entry under each of those names.
+    -- pdk.setting(convert) creates a cache for such objects. cache:get(name, r.stamp) returns convert(object, name), where r.stamp is the
+    -- current version of the configuration.
     local task_names_cache = pdk.setting(function(list) return list.names end)
     local entry_cache = pdk.setting(function(entry, name)
         entry.next_run_key = "due " .. name
@@ -41,15 +41,15 @@ function _M.new(pdk, deps)
     local running = {}
 
     local function schedule_in(entry, seconds)
-        -- A task without this key counts as due. So the key may safely expire once the time of the next run has passed.
+        -- A task counts as due if its key is missing. So it does no harm that the key expires soon after the task has become due.
         local ttl = seconds + LEASE_SECONDS
         entry.store:set(entry.next_run_key, pdk.now() + seconds, ttl)
     end
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
-        -- A task has no request, so pdk.background() stands in for it. `api` is the object that the plugin's hook receives. Its methods
-        -- look up `state` as api[1].
+        -- `api` is the object that the plugin's hook receives, and its methods find `state` as api[1]. They expect a request in state.r. A
+        -- task has none, so pdk.background() provides a stand-in.
         local state = { r = pdk.background(), entry = entry, settings = entry.settings, hook = "task" }
         local api = setmetatable({ state }, deps.view_mt)
         -- budget.run works like pcall, with a CPU limit. It skips the limit if the plugin's code cannot loop (`finite`).
@@ -72,7 +72,7 @@ function _M.new(pdk, deps)
             seconds, err = call_hook(entry)
         end
         running[entry.title] = nil
-        if premature or ngx.worker.exiting() then -- a reload: the new worker takes over at once
+        if premature or ngx.worker.exiting() then -- nginx is reloading; deleting the key makes the task due at once in the new worker
             return entry.store:delete(entry.next_run_key)
         end
         schedule_in(entry, seconds or RETRY_SECONDS)
@@ -86,8 +86,9 @@ function _M.new(pdk, deps)
         entry.last_error = err and err:sub(1, MAX_ERROR_BYTES)
     end
 
-    -- Report whether a namespace may start another task. It may do so only while it uses fewer slots than are still free. So one busy
-    -- namespace stops at 16 of the 32 slots, a second one at 8, and some slots remain for the others.
+    -- Report whether a Kubernetes namespace may start another task. There are MAX_RUNNING slots for running tasks, and a namespace may take
+    -- one only while it uses fewer slots than are still free. So one busy namespace stops at 16 of the 32 slots, a second one at 8, and
+    -- some slots remain for the others.
     local function has_free_slot(namespace)
         local total, in_namespace = 0, 0
         for _, entry in pairs(running) do

@@ -5,10 +5,11 @@
 -- r.snippet is the interpreter's state, with the variables in `values` and the last regex captures in `groups`.
 --
 -- The proxy removes credentials and forged headers before the snippet runs, but blocking rules must still see them. For example,
--- "if ($http_x_api_key = revoked) { return 403; }" must work although a policy hides X-Api-Key. Such a request has two sets of variables:
+-- "if ($http_x_api_key = revoked) { return 403; }" must work although a policy hides X-Api-Key. So if the snippet reads a removed
+-- header, the request has two sets of variables, and each `if` is tested with both:
 --   * The sanitized variables are the normal ones. Here $http_x_api_key is empty, so it cannot leak to a backend.
---   * The original variables, in r.snippet.original, hold what the client sent. original_headers.call(r, f, action) runs f with them.
---     r.snippet.original is nil if the request has only one set.
+--   * The original variables, in r.snippet.original, hold what the client sent. original_headers.call(r, f, action) calls f(r, action)
+--     with this set in place of the normal one. r.snippet.original is nil if the request has only one set.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -38,7 +39,7 @@ function _M.redirect(r, target, status)
     return r:redirect(url.location(r, encode(target, _M.UNSAFE_IN_URL), relative), status)
 end
 
--- Evaluate the condition of an `if` for the value of its left side: `$a ~ pattern`, `$a = other`, or just `$a`.
+-- Evaluate the condition of an `if`, which has the form `$a ~ pattern`, `$a = other`, or just `$a`. `value` is the value of $a.
 local function evaluate(r, action, value)
     local result
     if action.pattern then
@@ -47,8 +48,8 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         result = value == other
-        -- A dry run (dry_run.lua) may ask how the rule would behave for a backend that treats /Admin/ like /admin. Only such a run sets
-        -- r.paths_equal_loosely.
+        -- Some backends treat /Admin/ like /admin. To find out whether a rule would block that other spelling, dry_run.lua runs the snippet
+        -- on a made-up request, whose r.paths_equal_loosely compares paths in the same way. A real request has no such function.
         if not result and r.paths_equal_loosely then
             result = r.paths_equal_loosely(value, other) or false
         end
@@ -61,7 +62,7 @@ local function evaluate(r, action, value)
     return result
 end
 
--- Evaluate a condition again with the normalized path in place of the raw URL, so that an encoding such as /%61dmin cannot evade it.
+-- Evaluate a condition on the raw URL (`raw`) again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
 local function evaluate_normalized(r, action, raw)
     local path = r.snippet.requested_path -- the normalized path before any rewrite
     local query = match(raw, "%?.*") or ""
@@ -81,9 +82,9 @@ local function test_condition(r, action)
     if evaluate(r, action, value) then
         return true
     end
-    -- A condition that blocks requests gets a second test, so that another spelling cannot evade it. With action.normalized, a ban of
-    -- /admin is also tested against the normalized path. With action.bans_host, a ban of example.com is also tested against the bare
-    -- hostname, so that it matches "Host: example.com:80".
+    -- The condition is false. But if it guards a block that rejects requests, test it again, so that another spelling cannot evade it. Two
+    -- flags mark such conditions. With action.normalized, a rule against /admin also matches /%61dmin. With action.bans_host, a rule
+    -- against example.com also matches "Host: example.com:80", because $host has no port.
     if action.normalized and evaluate_normalized(r, action, value) then
         return true
     end
@@ -98,17 +99,21 @@ local function assign(r, action)
     r.snippet.values[action.name] = action.escape and ngx.escape_uri(value) or value
 end
 
--- Run the block of an `if`. If the block itself has allow or deny directives (own_access), queue them for the later access check.
+-- Run the block of an `if`. scope.own_access is the list of the block's allow and deny directives, if it has any. The list is only queued
+-- here, and snippet/access.lua checks the client IP against it later.
 local function enter_scope(r, scope)
     local state = r.snippet
-    state.scope = scope
+    state.scope = scope -- the innermost block, whose settings apply to the request, such as its header rules
     if scope.own_access then
         state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
     end
     return _M.run(r, scope)
 end
 
--- What a block does to a request.
+-- The possible effects of a block:
+--   RESPONDS             it always sends a response, as { return 403; } does
+--   MAY_REROUTE          it may change where the request goes, as { rewrite ^/a /b; } and { break; } do
+--   ONLY_SETS_VARIABLES  it has no action other than `set`
 local RESPONDS, MAY_REROUTE, ONLY_SETS_VARIABLES = "responds", "may reroute", "only sets variables"
 
 -- Classify a block by its first action that is not a `set`.
@@ -126,9 +131,11 @@ local function effect_of(scope)
     return ONLY_SETS_VARIABLES
 end
 
---- Handle an `if` whose condition is true for only one of the two sets of variables. The original set has two flags: may_be_forged if it
--- has a header that only the gateway or a trusted proxy may send, and has_credential if it has a credential that a policy hides.
--- @tparam boolean matches_original true if the condition holds for the original set, and false if it holds for the sanitized set
+--- Handle an `if` whose condition is true for only one of the two sets of variables. What happens depends on the block's effect, and on why
+-- the sets differ. r.snippet.original has two flags for that:
+--   may_be_forged   the client has sent a header that only the gateway or a trusted proxy may send, such as X-User
+--   has_credential  the client has sent a credential that a policy hides, such as X-Api-Key
+-- @tparam boolean matches_original true if only the original set has matched, and false if only the sanitized set has
 local function run_ambiguous_if(r, scope, matches_original)
     local state, original = r.snippet, r.snippet.original
     local effect = effect_of(scope)
@@ -143,8 +150,8 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     end
 
-    -- For a block such as { return 403; }, the original headers normally decide whether it runs. But a forged header must not get a client
-    -- past "if ($http_x_user != admin) { return 403; }". So if a header may be forged, the block runs no matter which set has matched.
+    -- A block such as { return 403; } runs if the original set has matched. If a header may be forged, it also runs if only the sanitized
+    -- set has matched. Otherwise a client could send "X-User: admin" to get past "if ($http_x_user != admin) { return 403; }".
     if effect ~= ONLY_SETS_VARIABLES then
         if matches_original or original.may_be_forged then
             return enter_scope(r, scope)
@@ -152,13 +159,13 @@ local function run_ambiguous_if(r, scope, matches_original)
         return nil
     end
 
-    -- What is left is a block such as { set $blocked 1; }. It changes only the set of variables for which the condition is true.
+    -- The block only sets variables, as { set $blocked 1; } does. Apply it only to the set of variables that has matched.
     if matches_original then
         if scope.own_access then
             state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
         end
         for _, action in ipairs(scope.actions or EMPTY) do
-            if action.name ~= "args" then -- $args would leak the value into the real query
+            if action.name ~= "args" then -- skip "set $args", so that a removed header cannot leak into the real query
                 original_headers.call(r, assign, action)
             end
         end
@@ -168,8 +175,9 @@ local function run_ambiguous_if(r, scope, matches_original)
     state.original = nil
     enter_scope(r, scope)
     state.original = original
-    -- enter_scope has also queued the block's allow/deny list. As for a `return`, the original headers decide whether that list applies,
-    -- unless they may be forged. The original headers did not match, so take the list off the queue again.
+    -- enter_scope has also queued the block's allow/deny list. That list rejects requests, so it follows the same rule as { return 403; }
+    -- above. Only the sanitized set has matched, so the list applies only if a header may be forged. Otherwise, take it off the queue
+    -- again.
     if scope.own_access and not original.may_be_forged then
         state.pending_access_lists[#state.pending_access_lists] = nil
     end
@@ -195,7 +203,7 @@ function handlers.set(r, action)
         r:set_query(encode(state.values.args, _M.UNSAFE_IN_URL))
         state.values.args = nil
     elseif state.original then
-        original_headers.call(r, assign, action) -- keep the original variables in step
+        original_headers.call(r, assign, action) -- make the same assignment in the original set
     end
 end
 
@@ -220,7 +228,8 @@ function handlers.answer(r, action)
     end
     local extension = match(r.path, "%.(%w+)$") or ""
     local content_type = CONTENT_TYPES[lower(extension)] or state.scope.contentType or "text/html"
-    -- If this `return` produces an error page, the error_page rule has chosen the status, and r.reason says why the request failed.
+    -- This `return` may be producing the error page of a failed request. In that case, use the status that the error_page directive has
+    -- chosen, and keep the reason for the failure (r.reason) for the logs.
     return r:respond(state.error_page_status or status, r.reason or "fixed-response", body, content_type)
 end
 
@@ -237,7 +246,7 @@ function handlers.rewrite(r, action)
     if action.status then -- the rewrite is a redirect
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
-    state.needs_route_lookup = true
+    state.needs_route_lookup = true -- tells flow.lua to find the route for the new path
     state.is_internal_request = true -- as in nginx, a rewritten request may enter locations that are marked `internal`
     r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
     r:set_query(query)

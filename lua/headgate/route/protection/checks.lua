@@ -15,7 +15,7 @@ local _M = {}
 local NONE = {}
 local CLOSED = { closed = true } -- the set of a route that rejects all requests
 -- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path proves
--- nothing about another path, so a set does not describe them. It only has this string, which says that the route has deny rules.
+-- nothing about another path, so there is no point in comparing them. A route with any deny rules just has this marker in its set.
 local HAS_DENY_RULES = "bans"
 
 --- Serialize a value canonically, so that equal values give equal strings.
@@ -24,7 +24,8 @@ local function serialize(value, ignored)
     if type(value) ~= "table" then
         return format("%q", tostring(value))
     elseif value.stored then
-        -- The daemon sends a large check separately, and leaves only its name here. That name contains a hash of the content.
+        -- The daemon pushes a large check as a separate object, and value.stored is that object's name. The name contains a hash of the
+        -- content, so equal checks have equal names.
         return value.stored
     end
     local parts = {}
@@ -37,9 +38,9 @@ local function serialize(value, ignored)
     return "{" .. concat(parts, ",") .. "}"
 end
 
---- Return a "describer" for one filter module: a function(conf, route) that returns one string for each check of that module. By default,
--- all the module's settings are one check. A module can instead supply the function handler.checks, for example to return one string per
--- policy.
+--- Return a "describer" for one filter module. That is a function(conf, route) that takes the filter's settings, and returns one string for
+-- each check. By default, all settings together are one check. A module can describe itself instead with handler.checks, for example to
+-- return one string per policy.
 local function new_describer(filter)
     local custom_describer = filter.handler.checks
     local part = filter.handler.part -- if set, the module handles only this field of the filter's settings
@@ -63,8 +64,8 @@ local function new_describer(filter)
     end
 end
 
--- Maps the name of a filter to a list with one describer for each of its modules. An unknown filter counts as one check that consists
--- of all its settings.
+-- Maps the name of a filter to a list of describers, with one for each module of the filter. For example, "auth" has one module for
+-- passwords and one for an authentication server. An unknown filter counts as one check that consists of all its settings.
 local DESCRIBERS = {}
 local UNKNOWN_FILTER_DESCRIBERS = { function(conf) return serialize(conf, NONE) end }
 for _, filter in ipairs(filter_list) do
@@ -76,13 +77,15 @@ end
 
 --- Describe authentication with the annotation "satisfy: any". A client needs to pass only one of the alternatives, so being admitted
 -- does not prove that it has passed any particular one. Together they are therefore a single check.
--- @tparam table alternatives the descriptions of the authentication methods; this function adds the ways to be admitted by client IP
+-- @tparam table alternatives the list of the descriptions of the authentication methods. A client can also be admitted by its IP, so this
+--   function adds the IP rules to the same table as named fields, and serializes everything together.
+-- @tparam table auth the settings of the filter "auth"
 local function describe_satisfy_any(alternatives, auth, route)
     alternatives.byAddress = auth.byAddress -- whether an allowed client IP is enough
     alternatives.clients = route.clients -- the name of the IP allow-list
     local snippet = route.steps.rules or NONE -- "rules" is the filter that runs configuration snippets
     if snippet.restricts then -- the snippet rejects some requests, so it may have allow and deny directives
-        alternatives.lists = snippet.id
+        alternatives.lists = snippet.id -- the snippet's ID stands in for those directives
     end
     return serialize(alternatives, NONE)
 end
@@ -125,9 +128,9 @@ function _M.build(route)
     if deny_prefixes or snippet.restricts then
         descriptions[#descriptions + 1] = HAS_DENY_RULES
     end
-    -- The annotation app-root may replace a protected rule for "/" with a redirect, which has no checks. The backend's "/" must stay
-    -- protected, for example against a request for /public/..;/, which a backend may read as "/". So the redirect gets a check that no
-    -- other kind of route has.
+    -- The annotation app-root replaces the rule for "/" with a redirect, which has no checks. hidesChecks says that the replaced rule was
+    -- protected. A request for /public/..;/ must then still be rejected, because a backend may read it as "/". So give the redirect a
+    -- made-up check, which a route such as /public does not have.
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
@@ -147,7 +150,7 @@ end
 --- Return the set of a route, which the router has stored in route.checks. A closed route, which rejects all requests, has a check that no
 -- request can pass.
 function _M.of(route)
-    if route.unavailable == true then -- the field has another true value for a route that only needs its checks to run first
+    if route.unavailable == true then -- the field can also be "guarded", for an open route that has checks or filters
         return CLOSED
     end
     return route.checks or NONE

@@ -8,7 +8,8 @@
 -- The proxy stores nothing about an attempt. The attempt travels encrypted in the `state` parameter, and a small cookie for each
 -- attempt ties it to the browser. So any gateway host can finish a login, and browser tabs do not interfere with each other.
 --
--- `recheck` starts the same flow with prompt=none, to confirm an existing session that has no refresh token.
+-- A session that has no refresh token cannot be confirmed in the background. So from time to time, `recheck` sends the browser through the
+-- same flow again with prompt=none, which asks the provider whether the user is still signed in, without showing a page.
 --
 -- In all functions, `conf` is a policy's OIDC configuration, and `r` is the request.
 local base64url = require "headgate.filter.authenticate.base64url"
@@ -198,8 +199,8 @@ function _M.new(deps)
 
     --- Ask the provider, without showing a page, whether the user of a session is still signed in.
     function self.recheck(conf, r, session)
-        -- session.asked is the time at which the first unfinished recheck began. It is needed because some providers never redirect
-        -- a deleted user back to the callback. If a recheck stays unfinished for too long, the session is suspended.
+        -- Some providers never redirect a deleted user back to the callback, so a recheck may never finish. To notice that, session.asked
+        -- records when the first unfinished recheck began. recheck.lua refuses the session if that was too long ago.
         if not session.asked then
             session.asked = ngx.time()
             update_cookie(conf, r, session)
@@ -252,11 +253,12 @@ function _M.new(deps)
                 temporary = OUTAGE_CODES[error_code],
             }
         end
-        -- The rate limit applies per client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
+        -- Limit the failed exchanges per client IP. Use only the first 8 bytes of the address, because an IPv6 client controls a whole /64.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         local rate_key = "oidc " .. conf.policy .. " " .. conf.id .. client_ip_prefix
-        -- Only failed exchanges may use up the limit. So take a slot just to see whether one is free, and give it back at once.
-        -- conf.failures is the shared store that holds the counters.
+        -- Only failed exchanges count towards the limit, but a client that is over the limit must not reach the provider. So count this
+        -- request to see whether it is allowed, and refund it at once. It is counted again below if the exchange fails. conf.failures is
+        -- the shared store that holds the counts.
         if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
@@ -282,7 +284,7 @@ function _M.new(deps)
 
     --- Warn the operator about provider settings that this login has shown to be a problem. session.token is the refresh token.
     local function warn_about_setup(conf, r, session)
-        if conf.expectsRefresh and not session.token then
+        if conf.expectsRefresh and not session.token then -- the policy relies on refresh tokens, but got none
             warn(conf, "refresh", "the provider has issued no refresh token, so the session is ",
                 "checked only at page loads; allow refresh tokens for the client, or set ",
                 "recheckDeadline (see provider: ", conf.providerName,
@@ -349,8 +351,8 @@ function _M.new(deps)
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
             local base_session = rechecked or { id = seal.random(12), began = ngx.time() }
-            -- client.build_session verifies the tokens and builds the new session. It reads the expected nonce from its last argument.
-            -- So pass a table that has the nonce, and that inherits all other fields from base_session.
+            -- client.build_session verifies the tokens and builds the new session. Its last argument must have the fields of base_session,
+            -- and also the nonce that the ID token must contain. The metatable combines the two without changing base_session.
             local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
             session, failure = client.build_session(conf, provider, r, tokens, base_with_nonce)
         end
@@ -400,8 +402,9 @@ function _M.new(deps)
         })
     end
 
-    --- Handle a request for the callback path. The attempt belongs to the configuration whose key decrypts `state`.
-    -- @tparam table confs all OIDC configurations of the hostname
+    --- Handle a request for the callback path. Several policies may use OIDC on one hostname, and they share that path. To find the policy
+    -- that has begun the attempt, try to decrypt `state` with the key of each.
+    -- @tparam table confs the OIDC configurations of all those policies
     function self.finish(confs, r)
         local args = ngx.req.get_uri_args()
         if type(args.state) == "string" and page.origin(r) then
