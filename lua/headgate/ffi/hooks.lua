@@ -6,7 +6,9 @@
 -- begin_try wraps nginx's parser for response headers. When a 503 arrives, the wrapper "drops" the response: it reports an invalid
 -- header, so nginx treats the try as failed and forwards nothing of it to the client.
 --
--- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
+-- The whole file is one function, which native.lua copies to a separate Lua state. In nginx's main state, LuaJIT would run a callback on
+-- the coroutine of some request, which may be suspended or already freed. Because of the copying, the function can use neither upvalues nor
+-- ngx.
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
 return function(interface, exports)
     local bit = require "bit"
@@ -70,7 +72,8 @@ return function(interface, exports)
     local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
-    -- The range of offsets in ngx_http_upstream_t at which upstream_fields may begin. A word is the size of a pointer.
+    -- upstream_fields begins somewhere in this range of offsets in ngx_http_upstream_t; see find_upstream_fields. A word is the size of a
+    -- pointer.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS = ffi.typeof("uintptr_t")
     local WORDS = ffi.typeof("void **")
@@ -110,12 +113,13 @@ return function(interface, exports)
         event.flags = 0
     end
 
-    --- Simulate a backend timeout when the deadline passes, and prevent a retry.
+    --- Simulate a backend timeout when the deadline passes: mark the connection as timed out, and call its read handler, as nginx's own
+    -- timer would.
     local on_deadline = callback("void (*)(event *)", nil, function(event)
         local peer = event.data.upstream.peer -- event.data is the request
         local c = peer.connection
         if c ~= nil then
-            peer.tries = 0
+            peer.tries = 0 -- no tries are left, so nginx does not retry
             c.read.flags = bit.bor(c.read.flags, TIMED_OUT)
             c.write.flags = bit.bor(c.write.flags, TIMED_OUT)
             c.read.handler(c.read)
@@ -128,8 +132,8 @@ return function(interface, exports)
         states_by_request[address_of(event.data)] = nil
     end)
 
-    -- Create our state for a request. The timer event is allocated as the data of a cleanup handler, so nginx passes it to
-    -- on_request_end before it frees the request.
+    -- Create our state for a request. nginx allocates a block of data with each cleanup handler, and passes that block to the handler just
+    -- before it frees the request. The timer event lives in this block, so on_request_end receives it and can cancel the timer in time.
     local function new_state(r)
         local cleanup = C.ngx_http_cleanup_add(r, EVENT_SIZE)
         assert(cleanup ~= nil, "out of memory")
@@ -145,8 +149,8 @@ return function(interface, exports)
 
     local wrappers = {} -- our replacements for two of nginx's handlers, by the handler's name; they are defined below
 
-    --- Replace nginx's handler `name` with our wrapper, and save the original in the state. This must be repeated, because
-    -- nginx's proxy module replaces its header parser after the status line and before each retry.
+    --- Replace nginx's handler `name` with our wrapper, and save the original as state[name], where the wrapper calls it. nginx's proxy
+    -- module overwrites process_header after the status line and before each retry, so the wrappers must call this again at those points.
     local function intercept(state, name)
         local original = state.upstream_fields[name]
         if original ~= wrappers[name] then
@@ -178,8 +182,9 @@ return function(interface, exports)
         if result ~= OK or not should_drop then
             return result
         end
-        -- After the last try has failed, nginx may serve a stale response from its cache, and parses it with this same handler.
-        -- That response must not be dropped. We recognize it because nginx has cleared the peer's sockaddr (address[0]) by then.
+        -- After the last try has failed, nginx may serve a stale response from its cache, and parses that response with this same handler.
+        -- The status of the failed try is still set, but the cached response must not be dropped. By then nginx has cleared the peer's
+        -- sockaddr (address[0]), which tells the two cases apart.
         if r.upstream.peer.address[0] == 0 then
             return result
         end
@@ -191,8 +196,8 @@ return function(interface, exports)
 
     local known_word_offset -- the offset of upstream_fields, once it has been found
 
-    --- Find upstream_fields, whose offset differs between nginx versions. At the right offset, the field current_try points to
-    -- nginx's record of the current try, and start_time lies between the start of the first try and now.
+    --- Find upstream_fields, whose offset differs between nginx versions. Two of its values can be predicted, so try each offset until both
+    -- fit: current_try must point to nginx's record of the current try, and start_time must lie between the start of the first try and now.
     local function find_upstream_fields(r)
         local tries = r.states -- nginx's array with one record per try; the last one is the current try
         local current_try_address = address_of(tries.first + (tries.count - 1) * tries.size)
@@ -358,8 +363,8 @@ return function(interface, exports)
             return is_intercepted
         end)
 
-    --- Treat a server error as a broken connection, so that nginx serves a stale response from its cache.
-    -- Call this in the balancer phase. Returns false if our C declarations do not match the running nginx.
+    --- Drop the SERVER_ERRORS for this request. nginx then sees a failed try instead of a response, and serves a stale response from its
+    -- cache. Call this in the balancer phase. Returns false if our C declarations do not match the running nginx.
     exports.drop_errors = callback("bool (*)(request *)", false, function(r)
         local state = states_by_request[address_of(r)] or new_state(r)
         state.drop_server_errors = true
@@ -374,7 +379,8 @@ return function(interface, exports)
         end
     end)
 
-    --- Return the status of the dropped response, or 0 if none was dropped. This also restores that status in $upstream_status.
+    --- Return the status of the response that the current try has dropped, or 0 if it has dropped none. nginx records such a try as 502, so
+    -- this also writes the backend's real status back, for $upstream_status.
     exports.dropped = callback("int (*)(request *)", 0, function(r)
         local state = states_by_request[address_of(r)]
         if not state or not state.dropped_status then

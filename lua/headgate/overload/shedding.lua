@@ -4,8 +4,9 @@
 -- While less than 75 % of the worker's connections are busy, every request is admitted. Above that, each Service gets an allowance of
 -- connections, which shrinks as the worker fills up. So the Service with the most connections is refused first.
 --
--- Each admitted request assigns its connection to the numbered account of its Service. The accounts have no running totals. Their usage
--- is found by a census, a scan of all connections. census.accounts[account ID] then has these fields:
+-- Each Service has an account, and each admitted request marks its connection with the ID of that account. No running totals are kept.
+-- Instead, a "census" scans all connections and counts the marks. The usage of an account, census.accounts[account ID], then has these
+-- fields:
 --   total    the account's connections
 --   waiting  how many of them wait for a response
 --   clients  the number of connections by client IP
@@ -26,7 +27,7 @@ local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and t
 -- These shares of the worker's connections decide when the cached census is replaced.
 local MAX_CENSUS_DRIFT = 1 / 32 -- the census is outdated if the number of busy connections has changed by more than this
 local LARGE_ACCOUNT = 1 / 16 -- an account above this size is refused without a new census
-local MANY_ADMITTED = 1 / 256 -- a doubtful case needs a new census if more than this was admitted since the last one
+local MANY_ADMITTED = 1 / 256 -- above this many newly admitted connections, the census is too imprecise to decide a close case
 -- How old the cached census may be, in seconds: normally, and when it is about to cause a refusal.
 local CENSUS_MAX_AGE = 1
 local RECOUNT_MAX_AGE = 0.05
@@ -46,18 +47,19 @@ local function dominant_client(usage, is_trusted)
 end
 
 --- Return a function(namespace) that gives the starting allowance for each Service of a namespace. That is the allowance at the moment when
--- shedding begins. In the namespace with the most connections, it equals the usage of the largest single Service. In all other namespaces,
--- it equals the total usage of the namespace with the most connections.
+-- shedding begins. It is chosen so that a namespace gains nothing by spreading its load over many Services:
+--   * In the namespace with the most connections, it is the usage of the worker's largest Service.
+--   * In every other namespace, it is the total usage of the namespace with the most connections.
 --
--- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start
--- at 150, and the Service of B starts at 600. As the allowances shrink, A is refused first, although B has the largest Service.
--- So a namespace gains nothing by spreading its load over many Services.
+-- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start at
+-- 150, and the Service of B starts at 600. All allowances then shrink by the same factor. A's Services reach theirs at 40 % (60 of 150),
+-- and B's only at 25 % (150 of 600). So A is refused first, although B has the largest Service.
 -- @tparam string measure "waiting" or "total"
-local function new_starting_allowance(census, accounts, measure)
+local function new_starting_allowance(census, account_holders, measure)
     local largest_service = 0
     local usage_by_namespace = {}
     for account_id, usage in pairs(census.accounts) do
-        local namespace = accounts[account_id].namespace
+        local namespace = account_holders[account_id].namespace
         usage_by_namespace[namespace] = (usage_by_namespace[namespace] or 0) + usage[measure]
         largest_service = max(largest_service, usage[measure])
     end
@@ -85,7 +87,7 @@ function _M.new(deps)
     local self = {}
     -- Set by start(): the worker's connection table, its size, and the number of busy connections from which requests may be refused.
     local connections, capacity, pressure_from
-    local accounts = {} -- by number: service ("shop/web") and namespace
+    local account_holders = {} -- by account ID, whose account it is, such as { service = "shop/web", namespace = "shop" }
     local census
 
     --- Return the cached census, or take a new census if the cached one is outdated.
@@ -103,22 +105,23 @@ function _M.new(deps)
             + #census.incomplete -- other client connections without an admitted request
             + #census.pooled -- idle connections to backends
             + census.idle_streams -- the connection slots of idle HTTP/3 clients
-        census.starting_waiting_allowance = new_starting_allowance(census, accounts, "waiting")
-        census.starting_total_allowance = new_starting_allowance(census, accounts, "total")
+        census.starting_waiting_allowance = new_starting_allowance(census, account_holders, "waiting")
+        census.starting_total_allowance = new_starting_allowance(census, account_holders, "total")
         -- These count the connections of requests that are admitted after the census, in total and by account.
         census.new_in_worker = 0
         census.new_by_account = {}
         for account_id, usage in pairs(census.accounts) do
-            usage.service = accounts[account_id].service
+            usage.service = account_holders[account_id].service
             usage.dominant_client = dominant_client(usage, connections.is_trusted)
         end
         return census
     end
     self.census = recent_census
 
-    --- Return how many connections one Service may hold. The number is unlimited until the load reaches `threshold` (a share, such as
-    -- 0.75). From there it falls quadratically, from the starting allowance to a single connection at CEILING. For example, in a worker
-    -- with 1000 connections and a starting allowance of 400, it is 400 at a load of 750, 100 at 825, and 1 at 900.
+    --- Return how many connections one Service may hold. `load` is the number of busy connections that cannot be closed to make room. The
+    -- allowance is unlimited until the load reaches `threshold` (a share, such as 0.75). From there it falls quadratically, from the
+    -- starting allowance to a single connection at CEILING. For example, in a worker with 1000 connections and a starting allowance of 400,
+    -- it is 400 at a load of 750, 100 at 825, and 1 at 900.
     local function allowance(load, threshold, starting_allowance)
         if load < threshold * capacity then
             return math.huge
@@ -133,12 +136,12 @@ function _M.new(deps)
     -- assumed to have been opened since the census.
     local function is_below_allowances(account_id, new_in_worker, new_in_account)
         local usage = census.accounts[account_id] or NO_USAGE
-        local namespace = accounts[account_id].namespace
+        local namespace = account_holders[account_id].namespace
         -- Each new connection may have caused a reclaimable connection to be closed, so fewer of those may be left.
         local still_reclaimable = max(0, census.reclaimable - new_in_worker)
         local load = connections.busy() - still_reclaimable
-        -- One client must not lock all other clients out of a Service. So the connections of a dominant client are ignored when the request
-        -- comes from another client.
+        -- A dominant client holds more than half of the Service's connections, and must not lock all other clients out. So its connections
+        -- are not counted against a request from another client.
         local ignored = 0
         if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
             ignored = usage.clients[usage.dominant_client]
@@ -148,13 +151,14 @@ function _M.new(deps)
         return usage.waiting + new_in_account - ignored < max_waiting and usage.total + new_in_account - ignored < max_total
     end
 
-    --- Decide whether to admit a request. A census is expensive, so a new one is taken only if the cached one leaves a doubt.
+    --- Decide whether to admit a request. A census is expensive, so first try to decide with the cached one. That census does not tell
+    -- whether the requests that were admitted after it are still open, so both extremes are tested.
     local function has_room_for(account_id)
         if connections.busy() >= min(REFUSE_ALL_FROM * capacity, capacity - MIN_FREE_CONNECTIONS) then
             return false
         end
         recent_census(CENSUS_MAX_AGE)
-        -- In the worst case, all requests that were admitted since the census are still open. In the best case, all have ended.
+        -- In the worst case, all those requests are still open. In the best case, all have ended.
         local fits_in_worst_case = is_below_allowances(account_id, census.new_in_worker, census.new_by_account[account_id] or 0)
         if fits_in_worst_case then
             return true
@@ -178,8 +182,8 @@ function _M.new(deps)
         connections.unassign() -- the current request must not count against itself
         connections.make_room() -- schedules the closing of idle and slow connections
         if not has_room_for(account_id) then
-            self.refused_at = deps.now()
-            deps.count_refusal(accounts[account_id].service)
+            self.refused_at = deps.now() -- for the report of usage.lua
+            deps.count_refusal(account_holders[account_id].service)
             return false
         end
         census.new_in_worker = census.new_in_worker + CONNECTIONS_PER_REQUEST
@@ -188,8 +192,8 @@ function _M.new(deps)
         return true
     end
 
-    --- Make a function(upstream ID) that returns true if it admits the current request. Each function that this returns keeps its own
-    -- account for each Service.
+    --- Make a function(upstream ID) that returns true if it admits the current request. Two such functions are made below, and each of them
+    -- opens its own account for a Service.
     local function new_admission_check()
         local account_id_by_upstream = {}
         local account_id_by_service = {}
@@ -198,8 +202,8 @@ function _M.new(deps)
             -- An upstream ID such as "shop/web/80" belongs to the Service "shop/web" in the namespace "shop".
             local service = upstream_id:match("^[^/]*/[^/]*") or upstream_id
             if not account_id_by_service[service] then
-                table.insert(accounts, { service = service, namespace = upstream_id:match("^[^/]*") })
-                account_id_by_service[service] = #accounts
+                table.insert(account_holders, { service = service, namespace = upstream_id:match("^[^/]*") })
+                account_id_by_service[service] = #account_holders
             end
             account_id_by_upstream[upstream_id] = account_id_by_service[service]
             return account_id_by_upstream[upstream_id]

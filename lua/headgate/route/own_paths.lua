@@ -7,9 +7,9 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- A URL is ambiguous if backends may read it differently than nginx does, for example /callback;x as /callback. The router rejects
--- an ambiguous URL if it could also mean another route, and that route has a check that the request has not passed. The routes
--- of own paths get this made-up check, which no other route has. So every ambiguous URL that could mean an own path is rejected.
+-- The set of access checks for the routes of own paths. Its only check is made up, and serves to reject ambiguous URLs. For example, nginx
+-- routes /callback;x to an ordinary route, but its backend may read the URL as /callback. The router rejects such a URL if the route for
+-- /callback has a check that the ordinary route lacks. No other route has this check, so that is always the case.
 local CHECKS = { own = true }
 
 -- The filters that can have own paths.
@@ -40,7 +40,8 @@ end
 local function search_routes(entries)
     local found
     for _, entry in ipairs(entries) do
-        -- An entry is a Gateway API rule with several weighted routes (variants), a rule with one route, or itself a route.
+        -- An entry has one of three forms: a Gateway API rule that splits traffic among several routes (entry.variants), a rule with one
+        -- route (entry.route), or a route.
         local route_count = entry.variants and #entry.variants or 1
         for i = 1, route_count do
             local variant = entry.variants and entry.variants[i]
@@ -54,7 +55,7 @@ local function search_routes(entries)
 end
 
 --- Find the own paths of a host, which is a list of routes or rules.
--- A large host is split into pages, most of which survive an update, so we cache the result per page.
+-- A large host is split into pages, most of which survive an update. So each page caches its result, in page.own.
 local function search_host(host)
     if not host.pages then
         return search_routes(host)
@@ -81,26 +82,28 @@ local function add_paths(host, found)
     local paths = copy(host.paths) -- several hosts may share this table
     paths.exact = copy(paths.exact)
     host.paths = paths
-    for _, owner in ipairs(found) do
-        local route_key = "own " .. owner.filter
-        local route = owner.route
-        -- All own paths of one filter share one new route. It takes its name and source from the first route that has the filter.
+    for _, declared in ipairs(found) do
+        local route_key = "own " .. declared.filter
+        local route = declared.route
+        -- All own paths of one filter share one new route. That route takes its metrics label and its Kubernetes object (source) from the
+        -- first route that has the filter.
         host[route_key] = host[route_key] or {
             -- Any value in `unavailable` takes requests off the router's fast path, which would forward them to a backend.
-            unavailable = "own", checks = CHECKS, own = owner.filter, routes = {},
+            unavailable = "own", checks = CHECKS, own = declared.filter, routes = {},
             label = route.label, source = route.source, redirect = route.to_https,
         }
-        -- Redirect to HTTPS only if all routes do. A login that may start over plain HTTP must also be able to finish over it.
+        -- route.to_https is the route's redirect to HTTPS. Keep that redirect only if every route with this filter has one, because a login
+        -- that may start over plain HTTP must also be able to finish over it.
         host[route_key].redirect = route.to_https and host[route_key].redirect
         table.insert(host[route_key].routes, route)
-        for _, path in ipairs(owner.paths) do
+        for _, path in ipairs(declared.paths) do
             paths.exact[path] = route_key
         end
     end
 end
 
---- Wrap the function that builds a host, so that it also adds the own paths. All own paths of one filter share a route.
--- Its field `own` is the filter's name, and its field `routes` lists the routes of the host that use the filter.
+--- Wrap the function that builds a host, so that it also adds the own paths. In the route of an own path, the field `own` names the filter
+-- that serves the request. The field `routes` lists the host's ordinary routes that use this filter, whose settings the filter needs.
 function _M.with_own_paths(build)
     return function(decoded, id, previous)
         local host, err = build(decoded, id, previous)

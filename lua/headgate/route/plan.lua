@@ -1,5 +1,6 @@
---- Compiles the filters of a route (route.steps) into a "plan", which has one function per hook. filters.lua calls these functions
--- for each request. A worker builds the plan when the route receives its first request.
+--- Compiles the filters of a route into a "plan", which has one function per hook. filters.lua calls these functions for each request. A
+-- worker builds the plan when the route receives its first request. The input is route.steps, which maps the name of each of the route's
+-- filters to its settings (`conf`).
 --
 -- The "owner" of a filter is the place where it was configured: headgate's configuration file, a Gateway, a ListenerSet or the route.
 -- Owners are numbered in that order, from access.CONFIGURATION (1) to access.ROUTE (4).
@@ -12,7 +13,8 @@ local entry = require "headgate.route.entry"
 local _M = {}
 
 -- A hook is a point in a request's life at which filters can act. For each hook below, this file chains the functions of the route's
--- filters in one fixed order (filter/order.lua). The hooks of access checks are not listed, because access.lua orders them by owner.
+-- filters in one fixed order (filter/order.lua). The hooks "prepare", "limit" and "access" are not listed. They run the access checks,
+-- which access.lua orders by owner instead.
 local HOOKS = {
     "arrived", -- before any filter has changed the request
     "first", -- before the redirect to HTTPS and the body limit
@@ -24,9 +26,9 @@ local HOOKS = {
     "received", -- for a backend's response, before "header"
     "header", "body", -- for the headers and the body of the response
     "log", -- at the end of the request
-    "refuses", -- checks other ways to read an ambiguous path
+    "refuses", -- for an ambiguous URL such as /public/..;/admin, reports whether the filter would reject /admin
 }
--- These filters implement Ingress annotations. A Gateway API route can get them only from the configuration file.
+-- The filters that implement Ingress annotations. The configuration file can set defaults for them, which also apply to Gateway API routes.
 local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
 --- Return the owner of the settings that Ingress annotations can configure. On an Ingress, annotations can override defaults such as
@@ -38,8 +40,9 @@ local function owner_of_annotations(route)
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
 
---- Create one instance of a filter for each owner that has configured it. The daemon sends the checks of all EdgePolicies in one list,
--- conf.list, sorted by owner. For example, one check from a Gateway's policy and two from the route's policies make two instances.
+--- Create one instance of a filter for each owner that has configured it. If EdgePolicies configure the filter, conf.list has one entry (a
+-- "check") for each of these policies, sorted by owner. For example, one policy of the Gateway and two of the route make two instances,
+-- whose lists have one and two checks.
 -- @treturn table list of { owner, conf, is_from_policy }
 local function split_by_owner(name, conf, route)
     -- Settings that do not come from policies have a single owner.
@@ -88,7 +91,8 @@ local function instances_of(modules, route)
 end
 
 --- Make plan.decide_exemptions evaluate the `except` lists of the given checks. A policy's `except` list exempts requests such as GET
--- /health from the policy's checks. Every check of a policy carries a copy of the same list, so only the policy's first check is used.
+-- /health from all checks of the policy. A policy with the blocks `authenticate` and `allow` has two checks, and each carries a copy of
+-- that list. The list is evaluated only once, for the check that is seen first.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.exceptions_by_policy then
@@ -101,9 +105,9 @@ local function add_exceptions(plan, checks)
     end
 end
 
---- Return a "send" hook that first runs the functions in route.handovers. headgate removes credentials from a request while the filters
--- run. A filter that wants the backend to get a credential registers a function in route.handovers, which puts that credential back
--- (pdk/credentials.lua).
+--- Return a "send" hook that first gives the backend its credentials, and then calls `send`. While the filters run, headers with
+-- credentials are removed from the request. A filter that wants the backend to get one of them registers a function in route.handovers,
+-- which puts it back (pdk/credentials.lua).
 local function with_handovers(route, send)
     local handovers = route.handovers
     if not handovers then
@@ -124,8 +128,9 @@ end
 --   enter              removes sensitive headers; see entry.lua
 --   first_step         the first step of the access checks; see access.lua
 --   decide_exemptions  evaluates the `except` lists of the route's policies
---   exceptions_by_policy  maps each policy with an `except` list to one of its checks
---   early              true if all filters can run in the routing phase. That is a fast path, which skips the hooks after "send".
+--   exceptions_by_policy  maps a policy's name to a check that carries its `except` list; exit.lua reads it
+--   early              true if all filters can run at once in the routing phase. That fast path skips the hooks for the response and
+--                      for the end of the request.
 function _M.build(modules, route, allows_nonstandard_headers)
     local plan = { early = true }
     local instances = instances_of(modules, route)
@@ -136,6 +141,7 @@ function _M.build(modules, route, allows_nonstandard_headers)
         if instance.is_from_policy then
             add_exceptions(plan, instance.conf.list)
         end
+        -- A filter's `build` hook prepares its settings once. It either changes them in place, or returns a replacement.
         if hooks.build then
             instance.conf = hooks.build(instance.conf, route, instance.owner) or instance.conf
         end

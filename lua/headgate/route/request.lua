@@ -121,12 +121,13 @@ function _M.new(context, deps)
         elseif reject_status then
             return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the daemon's first push, no host is known, and 404 would be wrong. Both numbers are 0 until that push. config_version is
-        -- checked too, because the push may have been committed between the failed lookup and this line.
+        -- Before the daemon's first push, no host is known, so 404 would be wrong. Until that push, config_version and the committed
+        -- revision are both 0. The revision alone is not enough: it is read only here, and the first push may have arrived just after the
+        -- failed lookup.
         if load_failed or config_version == 0 or state:committed() == 0 then
             return send_error(503, "not-loaded")
         end
-        -- Outside of Gateways, a request for /healthz gets a response even if its host is unknown.
+        -- A health check may send any hostname, so respond to /healthz even though the host is unknown. A Gateway's port does not do that.
         local responded = not listener and serve_health_check()
         if not responded then
             return send_error(404, "unknown-host")
@@ -137,9 +138,9 @@ function _M.new(context, deps)
     -- @return the route, its regex captures, and the status to respond with in case there is no route
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- Suppose that a route gets new buffer sizes, which need a new nginx location (route.profile) and thus a reload. The old workers
-        -- still serve their open connections, but lack that location. So they take the route from the previous version of the host. That
-        -- version is in host.before, which is set only in the old workers.
+        -- host.before is the previous version of the host. It is set only in workers that a reload has replaced, and that still serve their
+        -- open connections. Suppose that a route gets new buffer sizes. It then needs a new nginx location (route.profile), which the old
+        -- workers lack. So they use the route from the previous version.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -169,8 +170,9 @@ function _M.new(context, deps)
         end
     end
 
-    --- Record in host.has_login whether browsers send a login's session cookie to this host, because guarded.lua must hide that cookie from
-    -- backends. The result is valid until the next push, so host.login_stamp records the version for which it was computed.
+    -- Record in host.has_login whether any path of this hostname has a login. A browser sends the login's session cookie with the other
+    -- paths too, so all requests to such a host must pass through guarded.lua, which hides the cookie from backends. The result is valid
+    -- until the next push, so host.login_stamp records the version for which it was computed.
     local function update_has_login(host, config_version)
         host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
         host.login_stamp = config_version
@@ -179,7 +181,8 @@ function _M.new(context, deps)
     local function serve(scheme)
         local config_version = state:stamp()
 
-        -- Find the host. $host is the hostname as nginx has normalized it, and $headgate_host is the Host header for the backend.
+        -- Find the host. $host is the hostname as nginx has normalized it. $headgate_host is the Host header for the backend, and starts
+        -- out as the client's Host header.
         local name = get("host") or ""
         local header = get("headgate_host")
         if header ~= name or name == "" then
@@ -215,8 +218,8 @@ function _M.new(context, deps)
         end
 
         -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as /open
-        -- and skipped the checks of /admin. So a Gateway API host sends the resolved path to the backend. That is not needed if the host
-        -- has only one route.
+        -- and skipped the checks of /admin. So a Gateway API host sends the resolved path to the backend, unless all its paths lead to one
+        -- route. An Ingress host does not, and relies on the test for ambiguous URLs below.
         if not is_plain_path then
             local is_gateway_api_host = host.listener
             -- Passing string_view.of makes `get` return the raw URL without copying it.
@@ -226,14 +229,16 @@ function _M.new(context, deps)
         end
 
         -- A URL is ambiguous if the backend might read it as another URL that needs other checks, such as "/admin;x" as "/admin".
-        -- guarded.lua searches for such readings. That is expensive, so first rule out the ordinary requests.
-        local matched_by_wildcard = host.name ~= name -- or by the catch-all host
-        -- A hostname that is not "plain" has a final dot, or a delimiter such as "@", so a backend might read it as another hostname.
+        -- guarded.lua searches for such readings. That is expensive, so it does so only if the hostname or the path looks suspicious.
+        --
+        -- A hostname is suspicious if it is not "plain": it has a final dot, or a delimiter such as "@". A configured hostname is always
+        -- plain, so the test is needed only if a wildcard or the catch-all host has matched.
+        local matched_by_wildcard = host.name ~= name
         local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
         if not maybe_ambiguous then
             local is_suspicious_path = not is_plain_path or guard_loose_paths
-            if not is_suspicious_path and route.needs_captures then
-                -- A rewrite of "/files(.*)" to "/public/$1" would turn the harmless "/files.." into "/public/..".
+            if not is_suspicious_path and route.needs_captures then -- the route has a rewrite or filters
+            -- Even a plain path can become dangerous. A rewrite of "/files(.*)" to "/public/$1" would turn "/files.." into "/public/..".
                 is_suspicious_path = path:find("..", 1, true)
             end
             -- ambiguity.has_stricter_path reports whether any other path of the host needs other checks than this route.
@@ -249,7 +254,8 @@ function _M.new(context, deps)
                 return
             end
         end
-        -- route.unavailable is set both for a route that rejects all requests, and for a route with checks or filters.
+        -- Despite its name, route.unavailable is also set for a working route that has checks or filters. guarded.lua tells such a route
+        -- apart from one that rejects all requests.
         local can_forward_directly = not (route.unavailable or maybe_ambiguous or host.has_login)
         if not can_forward_directly then
             return run_checks_and_forward(host, route, captures, path, scheme, config_version, maybe_ambiguous)

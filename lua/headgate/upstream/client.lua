@@ -1,6 +1,6 @@
 --- The HTTP client for requests that the proxy itself sends to an upstream, for example to an authentication server.
--- It speaks HTTP/1.1 over a cosocket, so the worker serves other requests while it waits. It never resolves a name, and connects
--- only to peers (endpoints) that the daemon has sent, after checking them against its list of forbidden addresses.
+-- It speaks HTTP/1.1 over a cosocket, so the worker serves other requests while it waits. It never resolves a name. It connects only to
+-- peers (endpoints) that the daemon has sent, and the daemon has already checked those against its list of forbidden addresses.
 --
 -- The "head" of a message is its first line and its headers. _M.new() at the end of the file describes the fields of a request. Each try
 -- picks a peer (try_one_peer), and then writes the request and reads the response (exchange).
@@ -24,8 +24,8 @@ local MAX_HEAD_BYTES = 64 * 1024
 local MAX_DISCARD_BYTES, MAX_DISCARD_SECONDS = 16 * 1024, 0.05
 local BODY_CHUNK_BYTES = 16 * 1024
 -- Each read creates a Lua string, which LuaJIT enters into a hash table. Long strings that differ only in a few bytes, as response heads
--- do, would collide there. So the first 2 KiB of a head are read in chunks of SHORT_STRING_BYTES, and only the rest in large chunks.
-local SHORT_READ_BYTES = 2048
+-- do, would collide there. So this many bytes of a head are read in chunks of SHORT_STRING_BYTES, and only the rest in large chunks.
+local SMALL_CHUNKS_UP_TO = 2048
 -- Requests with these methods always get a Content-Length, even without a body.
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
 -- Limits for spare_buffers: how many buffers it keeps, and how large each may be.
@@ -48,7 +48,7 @@ local spare_buffers = {}
 -- @treturn boolean whether any time remains
 local function update_timeout(call)
     local seconds_left = call.deadline - call.now()
-    if seconds_left ~= call.socket_timeout then
+    if seconds_left ~= call.socket_timeout then -- nginx caches the clock, so the value is often unchanged
         call.socket_timeout = seconds_left
         call.socket:settimeout(max(1, seconds_left * 1000))
     end
@@ -84,7 +84,7 @@ local function read_head(call, input)
         elseif not update_timeout(call) then
             return nil, "timeout"
         else
-            local max_bytes = bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES or MAX_HEAD_BYTES - bytes_read
+            local max_bytes = bytes_read < SMALL_CHUNKS_UP_TO and SHORT_STRING_BYTES or MAX_HEAD_BYTES - bytes_read
             local chunk, err = call.socket:receiveany(max_bytes)
             if not chunk then
                 return nil, err
@@ -116,9 +116,10 @@ local function read_body(call, response, body_start)
     return http_body.read(response, body_start, receive_chunk, call.request.max_response_bytes, call.request.sink)
 end
 
---- Read the rest of the response body.
--- @treturn boolean whether the response is complete and no extra bytes were read after it.
---   setkeepalive() itself rejects a socket that still has unread data.
+--- Read the response body if the caller wants it. Otherwise discard it, if it is small.
+-- @tparam userdata input holds the start of the body, which has arrived together with the head
+-- @treturn boolean true if exactly the whole response has been read, so that the connection can be reused. Stray bytes that are still
+-- unread need no test here, because setkeepalive() rejects such a socket.
 local function read_or_discard_body(call, response, input)
     local chunked = response.headers["transfer-encoding"]
     local bytes_read = #input
@@ -264,14 +265,17 @@ local function connect_options(peer, request)
     return options
 end
 
--- Report whether a request may be sent again after an error, although the peer may already have received it.
+-- Report whether a request may be sent again after an error, although the peer may already have received it. That is never allowed after a
+-- timeout. A request with a body must also be marked as repeatable by the caller.
 local function may_repeat(request, reason)
     return reason ~= "timeout" and (request.repeatable or not request.body)
 end
 
---- Send the request through the internal nginx server (calls.lua), which picks the peer. Each upstream has its own connection
--- pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response.
--- The loop repeats only after a pooled connection has failed. Each failure closes one such connection, so the loop ends.
+--- Send the request to an internal nginx server (calls.lua), which picks a peer and proxies the request to it. This detour is for what a
+-- cosocket cannot do: HTTP/2, and TLS with a custom CA. deps.socket is the address of that server.
+--
+-- Each upstream has its own connection pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response. The
+-- loop repeats only after a pooled connection has failed. Each failure closes one such connection, so the loop ends.
 local function send_through_nginx(deps, call, upstream_id)
     while true do
         local socket = new_socket(deps, call)
@@ -312,7 +316,8 @@ local function try_one_peer(deps, call, upstream)
         runtime:answered(peer) -- resets the peer's count of consecutive failures
         return response
     end
-    -- Count the failure only on a new connection. A reused one may have failed merely because the peer closed it while it was idle.
+    -- Use up a try, and avoid the peer in later tries, only if the connection was new. A reused connection may have failed merely because
+    -- the peer closed it while it was idle.
     if reuse_count == 0 then
         call.failed_tries = call.failed_tries + 1
         call.tried = call.tried or {}
@@ -343,8 +348,8 @@ end
 --   length      the size of a body that is a function
 --   repeatable  true if the request may be sent again although it has a body
 --   max_response_bytes  read up to this many bytes of the response body into response.body
---   sink        receives the response body instead; see client_body.lua
---   through     true to send the request through the internal nginx server; see calls.lua
+--   sink        together with max_response_bytes: a function that receives the body in pieces instead; see client_body.lua
+--   through     if set, the request goes through the internal nginx server; see send_through_nginx
 function _M.new(deps)
     return function(upstream, request)
         local call = {

@@ -11,13 +11,14 @@
 --   share          during slow start, the fraction of its normal traffic that the peer gets
 --   slow_start_at  when its slow start began
 --   ejected_until  when its ejection ends; nil if it is not ejected
---   silence        set if it was ejected for not responding to probes. This has two stages: a PAUSED peer keeps its sticky
---                  sessions, and a HUNG peer loses them.
+--   silence        set only if it was ejected because it responds to nothing, not even to a probe (hang_detector.lua). It is first
+--                  PAUSED, and the peer keeps its sticky sessions. If the silence lasts, it becomes HUNG, and the peer loses them.
 --   down           the daemon has marked it as down
 --   full           it is at its concurrency limit
 --   gone           it was removed from the upstream
---   watched        its successes are reported to the other workers, which resets its count of consecutive failures. Reporting
---                  costs time, so it is only switched on for a while, after a failure or during a probe.
+--   watched        this worker reports the peer's successful requests to the other workers. That costs time, so a peer is watched
+--                  only for a while: after a failure, so that a success resets the shared count of consecutive failures, and during
+--                  a probe, so that a success proves that the peer does not hang.
 --   own_in_flight  this worker's requests in flight to it
 --
 -- Other files set these fields of a runtime. The remaining fields are described below, with their defaults.
@@ -46,12 +47,13 @@ local EMPTY_LIST = {}
 local peer_mt = { __index = {
     own_in_flight = 0, weight = 1, gone = false, down = false, full = false, watched = false,
 } }
--- All upstreams without limits share this admission control, which admits every request.
+-- "Admission control" enforces an upstream's concurrency limits. All upstreams without limits share this instance, which admits every
+-- request.
 local UNLIMITED_ADMISSION = admission.new(nil, {})
 
 -- The default values of a runtime's fields.
 runtime.ready = EMPTY_LIST -- the peers that normally get the requests
-runtime.draining = EMPTY_LIST -- the peers that get new requests only in place of the ready peers
+runtime.draining = EMPTY_LIST -- peers such as terminating pods: they keep their sticky sessions, and stand in if no peer is ready
 runtime.ejected_peers = EMPTY_LIST
 runtime.slow_start_peers = EMPTY_LIST
 runtime.full_peers = EMPTY_LIST -- the peers at their concurrency limit
@@ -70,7 +72,7 @@ runtime.has_peer_counters = false -- whether the peers have been given shared co
 runtime.watched_peer_count = 0
 runtime.examines_all_requests = false -- whether the log phase must process every request
 runtime.min_examined_status = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
-runtime.policies = false -- whether requests may have their own timeouts and retries
+runtime.policies = false -- whether requests may have their own timeouts and retries, which the balancer must then look up
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.draining_is_backup = false
 -- An upstream with the default retry budget gets its budget object only at the first retry. Until then, it just counts requests.
@@ -135,9 +137,12 @@ local function count_peers_that_are_up(peers)
     return up
 end
 
---- Set the field `blocked` of each peer in a list. If more than half of the peers are ejected, ejections are ignored (panic mode):
--- a shared dependency or the network has probably failed, and the remaining peers would be overloaded.
--- @tparam boolean has_backup whether backup peers can take over, so that all peers of this list may be blocked
+--- Set the field `blocked` of each peer in a list. A peer is blocked if it is ejected, down or full. But unless there is a backup, two
+-- exceptions keep the upstream from losing all its peers:
+--   * If more than half of the peers are ejected, ejections are ignored (panic mode). A shared dependency or the network has probably
+--     failed, and the remaining peers would be overloaded.
+--   * If all peers are down, that flag is ignored.
+-- @tparam boolean has_backup whether other peers can take over, so that all peers of this list may be blocked
 -- @tparam table|false available a set, to which the peers that accept new requests are added
 -- @treturn boolean whether the list is in panic mode
 -- @treturn number how many peers accept new requests
@@ -177,7 +182,7 @@ _M.update_blocked_in_list = update_blocked_in_list
 -- Named arguments for update_blocked_in_list.
 local NO_BACKUP, DO_NOT_COLLECT = false, false
 
---- Decide again which peers are blocked, after something happened to one of them.
+--- Recompute which peers are blocked. Call this after the state of any peer has changed.
 function runtime:update_blocked()
     -- Only admission control needs the set of available peers. Without limits, `available` is false, and no set is built.
     local has_limits = self.admission ~= UNLIMITED_ADMISSION
@@ -188,7 +193,8 @@ function runtime:update_blocked()
     if #self.ready == 0 or needs_backup then
         panic, available_count = update_blocked_in_list(self.draining, NO_BACKUP, available)
     else
-        -- The draining peers only keep their sessions. Update their `blocked` flags, but do not count them as available.
+        -- The draining peers serve only their sticky sessions. Those need current `blocked` flags too, but the peers do not count as
+        -- available.
         update_blocked_in_list(self.draining, NO_BACKUP, DO_NOT_COLLECT)
     end
     self:store_availability(panic, available_count, available)
@@ -350,13 +356,13 @@ end
 --- Read what other workers have published about a peer.
 -- @treturn boolean whether its ejection has changed. If so, the caller must call update_blocked().
 function runtime:refresh_peer(peer)
-    -- This has two steps: adopt the peer's latest ejection, and then follow a request to watch the peer.
     local shared = self.registry.ejections
     local key = key_of(self, peer)
     local ejected_until, silence = shared:latest(key)
     local changed = false
-    -- An ejection that has already ended can normally be ignored. The exception is a peer that this worker knows as silent. When such a
-    -- peer responds to a probe again, the probing worker ends the ejection early, by moving its end to the current time.
+    -- Step 1: adopt the peer's latest ejection. An ejection that has already ended is ignored, unless the peer is silent. When a silent
+    -- peer responds to a probe again, the probing worker moves the end of its ejection to the current time. This worker must adopt that
+    -- earlier end too.
     if ejected_until and (peer.silence or ejected_until > self.registry.now()) then
         changed = ejected_until ~= peer.ejected_until
         peer.ejected_until = ejected_until
@@ -367,8 +373,9 @@ function runtime:refresh_peer(peer)
             return changed
         end
     end
-    -- A new value of watched_until means that some worker has asked all workers to watch the peer. That worker may be probing whether the
-    -- peer hangs, so it needs to hear of the peer's next response to a client. must_report_response arranges that.
+    -- Step 2: start watching the peer if some worker has asked for that, which shows as a new value of watched_until. That worker may be
+    -- probing whether the peer hangs. So must_report_response makes runtime/requests.lua tell it about the peer's next response to a
+    -- client.
     local watched_until = shared:watched_until(key)
     if watched_until and watched_until ~= peer.watched_until then
         peer.watched_until = watched_until
@@ -387,7 +394,7 @@ function _M.eject_locally(self, peer, ejected_until, silence)
     self:update_blocked()
 end
 
---- Set the stage of a silent peer, and the end of its ejection, in all workers.
+--- Eject a silent peer in all workers until the given time. `silence` is PAUSED or HUNG.
 function runtime:set_silence(peer, ejected_until, silence)
     self.registry.ejections:set_silence(key_of(self, peer), ejected_until, silence)
     if peer.silence == ejections.PAUSED and silence == ejections.HUNG then
@@ -397,7 +404,8 @@ function runtime:set_silence(peer, ejected_until, silence)
     _M.eject_locally(self, peer, ejected_until, silence)
 end
 
---- Register the algorithm to receive response times, if it has a method `observe`.
+--- Store the load-balancing algorithm in self.observer if it wants to be told the response times, which it shows by having a method
+-- `observe`.
 function runtime:set_observer(algorithm)
     local observes = algorithm and algorithm.observe
     set(self, "observer", observes and algorithm or nil)

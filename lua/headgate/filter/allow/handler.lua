@@ -41,8 +41,8 @@ function _M.checks(conf, route, serialize)
     return unpack(fingerprints)
 end
 
--- Prepare a rule for matching, by adding two fields to it: the function `claims_match`, if the rule tests claims, and the set
--- `allowed_methods`, if it lists HTTP methods. Allowing GET also allows HEAD.
+-- Prepare a rule for matching, by adding two fields to it. If the rule tests claims, it gets the function `claims_match`. If it lists HTTP
+-- methods, it gets the set `allowed_methods`, which request_match.test reads. Allowing GET also allows HEAD.
 local function compile_rule(rule, route)
     rule.claims_match = rule.claims and claims.matcher(rule.claims, route)
     if rule.methods then
@@ -95,11 +95,11 @@ local function rejection_status(policy_conf, i, status, r)
 end
 
 --- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
--- unless the route has its own error page for 403. `verdicts` records rejected requests in the logs and metrics.
+-- unless the route has its own error page for 403.
 local function reject(verdicts, policy_conf, status, r)
     r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
-    -- Record the rejection in the metrics and the logs.
+    -- verdicts.refused records the rejection in the metrics and the logs.
     local detail = reasons.describe_mismatches(policy_conf, r) -- such as "rule 1: the claim groups is missing"
     local user_name = user.name(r:claims_of(policy_conf))
     verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name)

@@ -1,7 +1,11 @@
 --- HTTP Digest authentication (RFC 7616) with MD5 and qop=auth, the variant that htdigest files support.
 --
--- To prevent replays, each nonce count (nc) is accepted only once. A client with the right password but an unknown nonce, for example
--- from another gateway host, gets stale=true and retries without prompting its user.
+-- The server's challenge contains a nonce. The client numbers the requests that it makes with this nonce, and calls that number the nonce
+-- count (nc). To prevent replays, each count is accepted only once. So a shared dict has one entry for each nonce, and one for each used
+-- count.
+--
+-- A client with the right password but an unknown nonce, for example from another edge host, gets stale=true and retries without prompting
+-- its user.
 local concat = table.concat
 local find, gsub, lower = string.find, string.gsub, string.lower
 local match, sub = string.match, string.sub
@@ -98,9 +102,9 @@ function _M.new(deps)
         if not knows_password(params, conf, users) then
             return 401, new_challenge(conf)
         end
-        -- Test the nonce with dict:ttl, because dict:get would mark it as recently used. A full dict evicts the least recently used
-        -- entries, so the nonce is always evicted before the entries for its used counts. In the opposite order, a request could be
-        -- replayed.
+        -- A full dict evicts its least recently used entries. If it evicted a used count while the nonce was still valid, that request
+        -- could be replayed. So the nonce must be evicted first. That is why it is tested with dict:ttl, which, unlike dict:get, does not
+        -- mark it as recently used.
         local key = nonce_key(params.nonce)
         local seconds_left = dict:ttl(key) or 0
         if seconds_left > 0 then

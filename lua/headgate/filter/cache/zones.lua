@@ -28,7 +28,8 @@ local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
 -- Stands in for the renewal time of a namespace without an entry. It lies so far back that the renewal is always due.
 local NEVER_RENEWED = -RENEW_AFTER
 
---- Return the i-th zone in the preference order that a hash selects.
+--- Return the zone at position i of a preference order, counting from 0. Only hash % ORDER_COUNT matters, so a caller may pass that
+-- remainder instead of the whole hash.
 local function preferred_zone(hash, i)
     -- The lowest 6 bits of the hash select the first zone, and the next 5 bits select one of the strides 1, 3, ..., 63.
     local stride_index = floor(hash % ORDER_COUNT / COUNT)
@@ -36,8 +37,9 @@ local function preferred_zone(hash, i)
     return (hash + i * stride) % COUNT
 end
 
---- Assign the zones round-robin: each namespace takes the first free zone in its preference order. So most zones keep their owner when
--- a namespace comes or goes. If no zone is left, a namespace shares its first choice.
+--- Assign the zones round-robin: in each turn, one namespace takes the first free zone in its preference order. That order depends only on
+-- the namespace's name, so most zones stay with their namespace when another one comes or goes. With more namespaces than zones, each
+-- namespace that finds no free zone shares the first zone of its order.
 -- @treturn table maps each namespace to its set of zones
 local function assign_zones(namespaces, crc32)
     local zones_by_namespace, taken, free_count = {}, {}, COUNT
@@ -113,7 +115,8 @@ local function sync_namespaces(self, namespace, now)
     self.zone_name_cache = {} -- by namespace, and then by preference order
 end
 
--- Find the first zone in a URL's preference order that belongs to the namespace, and cache its name.
+-- Find the first zone in a URL's preference order that belongs to the namespace. Return the zone's name, and cache it. `order` is the URL's
+-- hash modulo ORDER_COUNT.
 local function choose_zone(self, namespace, order)
     local owned_zones, i = self.zones_by_namespace[namespace], 0
     while not owned_zones[preferred_zone(order, i)] do

@@ -1,6 +1,9 @@
 --- Implements the auth-url annotation (forwardauth.Server in Go). Like nginx's auth_request, it sends a subrequest to an authentication
 -- server, whose status decides whether the client's request `r` may pass.
 --
+-- The `external` authentication method of an EdgePolicy uses this module too. Only such a policy can ask for a verified TLS connection, or
+-- set conf.relays, which passes the server's own rejection or redirect on to the client.
+--
 -- `conf` holds the settings for one server. The server is reached in one of two ways. Usually conf.upstream names its endpoints. If the
 -- URL points to a host that this gateway serves, conf.upstream is nil, and the subrequest goes directly to the backend of that URL.
 local buffer = require "string.buffer"
@@ -33,12 +36,12 @@ local function escape_for_url(value, name)
     return encode(value, "[%c #&;?]") -- only the characters that would change the URL's structure
 end
 
--- The authentication server Vouch Proxy sends these headers with a 401. Its sign-in URL contains their values as variables, such as
--- ${auth_resp_err}.
+-- Support for the authentication server Vouch Proxy, which sends these headers with a 401. A sign-in URL can contain their values as
+-- variables. For example, ${auth_resp_err} stands for the value of X-Vouch-Err.
 local VOUCH_HEADERS = { "x-vouch-err", "x-vouch-failcount", "x-vouch-jwt" }
 
--- Return a function that reads the value of VOUCH_HEADERS[i] from r.auth. That is where the filter stores the result of the subrequest (see
--- response_to_result).
+-- Return a function(r) that gives the value of VOUCH_HEADERS[i]. The filter stores the result of the subrequest in r.auth, and
+-- response_to_result below puts the values into that result's list `vouch`.
 local function vouch_reader(i)
     return function(r) return r.auth and r.auth.vouch and r.auth.vouch[i] end
 end
@@ -71,21 +74,21 @@ local function needed_headers(conf)
 end
 
 --- Compile the settings in place.
--- @tparam table|nil verified_target the server's address and TLS settings, if its certificate must be verified. The subrequest then
--- goes to an internal proxy in nginx, which makes the TLS connection.
+-- @tparam table|nil verified_target the server's address and TLS settings, if its certificate must be verified. A cosocket cannot verify
+-- against a custom CA, so the subrequest then goes through an internal proxy in nginx, which makes the TLS connection.
 function _M.build(conf, verified_target)
     conf.verified_target = verified_target
     -- conf.target is the template for the URL's path and query. write_target(buffer, r) expands it for a request.
     conf.write_target = template.writer(conf.target, escape_for_url, URL_ENCODED_VARIABLES)
-    -- With conf.relays, the client gets the server's rejection or redirect as it is, so all its headers must be parsed.
+    -- A relayed response reaches the client with all its headers. In that case, headers_to_parse stays nil, which means all headers.
     if not conf.relays then
         conf.headers_to_parse = needed_headers(conf)
     end
     -- conf.signIn is the template for the URL of the sign-in page. fill_sign_in(r) expands it.
     conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
     conf.write_cache_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
-    local is_own_route = not conf.upstream
-    conf.subrequest_headers = subrequest.prepare(conf.headers, is_own_route)
+    local is_served_by_gateway = not conf.upstream
+    conf.subrequest_headers = subrequest.prepare(conf.headers, is_served_by_gateway)
     if conf.keepalive then
         local pool_size, requests_per_connection, idle_ms = unpack(conf.keepalive)
         conf.pool = { size = pool_size, requests = requests_per_connection, seconds = idle_ms / 1000 }
@@ -130,7 +133,8 @@ end
 -- @treturn table two functions:
 --   check(conf, r): returns a result with `status` (200, 401, 403 or 500), and optionally `copied`, `cookies` and `challenges`.
 --     With conf.relays, the status can be any from 300 to 499, and `refusal` holds the whole response.
---   locate(conf, r): returns the server's upstream and the subrequest, or nil and an error
+--   locate(conf, r): returns the server's upstream and the subrequest, or nil and an error. `headgate explain` uses it to find the
+--     server without calling it.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local result_cache = cache.new(ngx.shared.headgate_verdicts, pdk.now)
@@ -141,7 +145,9 @@ function _M.new(pdk)
     -- @return[1] the upstream, and the subrequest without its headers
     -- @return[2] nil and an error
     local function locate(conf, r)
-        r:refresh() -- an earlier password check may have yielded, so pick up any newer configuration
+        -- The request may have waited, for example for a password check, while the daemon pushed a change. Switch to the newest
+        -- configuration.
+        r:refresh()
         local url_host = conf.host or get("host")
         conf.write_target(scratch:reset(), r)
         local target = scratch -- the buffer can be sent as it is, which saves a Lua string
@@ -164,7 +170,8 @@ function _M.new(pdk)
         local upstream_id = conf.upstream
         local err
         if not upstream_id then
-            -- Find the gateway's own route for the URL, in this ingress class, and call its backend directly.
+            -- This gateway serves the URL. Find the URL's route among the hosts of the Ingress class conf.class, and use that route's
+            -- upstream.
             upstream_id, err = pdk.builtin.own_route(url_host, request, r, conf.class)
         end
         local upstream = upstream_id and r:upstream(upstream_id)

@@ -1,7 +1,8 @@
 --- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
 --
--- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log.
--- If a hook fails, the request fails too, unless the plugin is optional.
+-- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log. If a hook
+-- fails, the request fails too, unless the plugin is optional. This module is itself a filter with hooks of the same names, in the table
+-- `hooks`. Each of them runs the matching hook of every plugin.
 --
 -- A route has a list of entries. Each `entry` stands for one plugin in one policy, and lasts for many requests. A `state` belongs to
 -- one entry and one request. `r` is that request; plugins get only a restricted view of it (view.lua).
@@ -20,9 +21,11 @@ local NO_ERROR_PAGE = {
     [499] = true,
 }
 
---- Prepare the settings that a policy gives to a plugin. `pushed` is what the daemon has sent (plugins.Use in Go). In the result,
--- `endpoints` has the URLs that the plugin may call. `claims` caches the plugin's private copies of clients' identity claims. Its keys are
--- weak, so that the garbage collector can remove the entries.
+--- Prepare the settings that a policy gives to a plugin. `pushed` is what the daemon has sent (plugins.Use in Go). The result has:
+--   config     the plugin's configuration, which each of its hooks receives
+--   endpoints  the services that the plugin may call, by URL
+--   claims     a cache that view.lua fills with the plugin's own copies of identity claims. Its keys are weak, so that the garbage
+--              collector can remove the entries.
 local function build_settings(pushed)
     local endpoints = {}
     for _, endpoint in ipairs(pushed.endpoints) do
@@ -36,7 +39,7 @@ end
 
 -- Send the response that a plugin has asked for. Return true, which stops the remaining plugins.
 local function send_response(r, response)
-    r.response.edit(response) -- applies the plugin's header edits, which are stored in response[1], response[2] and so on
+    r.response.edit(response) -- the array part of `response` lists the plugin's header edits, such as { "set", name, value }
     -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
     if not response.body and response.status >= 400 and not NO_ERROR_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
@@ -74,8 +77,8 @@ function _M.new(pdk)
     local settings_cache = pdk.setting(build_settings)
     local hooks = {}
 
-    --- Load a plugin's code and settings. The entry keeps both, so an update does not affect requests in progress.
-    -- Return the settings, or nil if either is missing.
+    --- Load a plugin's code and settings. Return the settings, or nil if either is missing. The entry keeps what was loaded, so a request
+    -- in progress runs the same version of the plugin in all its phases, even if the daemon pushes an update meanwhile.
     local function load_entry(entry, r)
         local code_name, settings_name = entry.code, entry.use
         entry.loaded_code = code_cache:get(code_name, r.stamp)
@@ -91,7 +94,8 @@ function _M.new(pdk)
     -- Each worker calls the hook `tick` once a second. It starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
-    --- Return a plugin's state for this request. The state is saved in the request only if a later phase will need it.
+    --- Return a plugin's state for this request, and create it on first use. It is saved in r.plugins only if the plugin has a hook that
+    -- runs after the access phase.
     local function state_of(entry, r)
         local state = r.plugins and r.plugins[entry]
         if not state then
@@ -238,9 +242,11 @@ function _M.new(pdk)
     function hooks.log(chains, r) return chains.log(r) end
 
     function hooks.header(chains, r)
-        -- run_access may have removed Accept-Encoding. Restore it, so that the gateway can compress the response for the client.
-        -- On a route with a cache (r.cache), the header must stay removed. Otherwise nginx would store the uncompressed response as the
-        -- variant for, say, gzip, or would send the header to the backend after all.
+        -- run_access may have removed Accept-Encoding, to get an uncompressed response from the backend. Restore the header, so that the
+        -- gateway itself can compress the response for the client.
+        --
+        -- On a route with a cache (r.cache), the header must stay removed. With "Accept-Encoding: gzip" restored, nginx would cache the
+        -- uncompressed response as the gzip variant, or would send the header to the backend after all.
         if r.plugin_accept_encoding and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end

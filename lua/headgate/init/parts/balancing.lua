@@ -75,13 +75,15 @@ detector = hang_detector.new({
     peers = peer_registry, ngx = ngx, semaphore = semaphore, later = start_timer,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
--- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second.
+-- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second. For
+-- example, it reports a peer that has not responded yet to the hang detector.
 local request_scanner = open_requests.new({
     handover = handover, peers = peer_registry, hang_detector = detector,
     limited = config.limited, -- whether any upstream has a concurrency limit
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
--- If several workers hold idle keepalive connections to the same peer, this function makes them keep one, and close the others.
+-- Several workers may each hold an idle keepalive connection to the same peer. This function keeps one such connection for the whole host,
+-- and closes the others.
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
     sleep = function(seconds) ngx.sleep(seconds) end,
@@ -96,7 +98,8 @@ local activity = cluster_activity.new({
     end,
 })
 
---- Start the timer that runs the periodic work of the four objects above once a second. Call this when a worker starts.
+--- Start the timer that runs once a second for the cluster activity, the request scanner, the hang detector and the surplus connections.
+-- Call this when a worker starts.
 local function start()
     local ok, err = ngx.timer.every(1, function(is_worker_exiting)
         activity:tick()
@@ -145,9 +148,9 @@ local response_cache = config.cache_folder and cache.new({
     free = function() return bodies.free(config.cache_folder) end, -- the free disk space in bytes
 })
 
--- A backend may close a keepalive connection just as a request is sent. Most nginx builds then grant one extra ("spare") try. With the
--- other builds, the balancer must ask for that try. This object finds out which kind of build is running, by sending a test request to an
--- internal server at config.retry_socket.
+-- A backend may close a keepalive connection just as a request is sent. Most nginx builds then grant one extra ("spare") try by themselves.
+-- In the other builds, the balancer must ask for that try. This object finds out which kind of build is running, by sending a test request
+-- to an internal server at config.retry_socket.
 local spare_try_detector = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
     exiting = ngx.worker.exiting, log = log_notice,
@@ -157,7 +160,8 @@ return {
     start = start,
     cluster_activity = activity,
     hang_detector = detector,
-    -- Runs before a configuration update replaces an object, so that slow start can notice new peers.
+    -- Runs before a push replaces an object. It compares an upstream's old and new peers, and records when each new peer was added, for its
+    -- slow start. core.dict is the shared dict that holds the pushed objects.
     on_replace = slow_start.push_observer({
         state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = monotonic_now,
     }),

@@ -36,8 +36,8 @@ local meta = core.meta -- a shared dict, used here for the tokens of ACME challe
 local worker_report = core.report -- reports objects that this worker cannot use, such as a regex that does not compile
 local counters = core.counters -- counters that all workers share
 local state = core.state -- the configuration that the daemon has pushed; stamp() identifies its version
-local settings = core.settings
-local client_lists = core.client_lists
+local settings = core.settings -- the pushed settings, such as those for all hosts
+local client_lists = core.client_lists -- the pushed IP allow-lists
 local variables = core.variables -- reads and sets nginx variables
 local get_variable = core.get
 local request_handover = core.handover -- passes the routing result to the later phases of a request
@@ -74,8 +74,8 @@ local global_rule_deps = {
 --- The header_filter_by_lua handler that sets the response headers that are configured for all hostnames.
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
---- Build a routing handler. This function is called twice below: once for client traffic, and once for `headgate explain`.
--- `deps` holds the dependencies that differ between the two. Each call describes those that it passes, and the others are nil.
+--- Build a routing handler. This function is called twice below: once for client traffic, and once for `headgate explain`. `deps` holds the
+-- dependencies that differ between the two. The comments at those two calls explain its fields. Neither call sets all of them.
 local function new_route_handler(deps)
     -- The dependencies that all routing modules share.
     local context = {
@@ -106,14 +106,15 @@ local function new_route_handler(deps)
         filters = filters, backend = backend_selector, ambiguity = ambiguity_check,
         clients = deps.ip_allow_lists, plain_steps = deps.default_filter_location,
     })
-    local route = request.new(context, {
+    local serve_request = request.new(context, {
         backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
         settings = settings, report = worker_report, hang_up = deps.on_no_listener, trace = deps.begin_trace,
-        -- A client may reuse this connection for a host with TLS passthrough. It then needs a 421 (Misdirected Request).
+        -- A client may reuse its TLS connection to this proxy for another hostname, one that should use TLS passthrough. This function
+        -- detects that, so that the request gets a 421 (Misdirected Request).
         misdirected = config.passthrough and passthrough.misdirected,
     })
     -- Each request first gets a fresh time budget for regexes, then passes the global rules, and is then routed.
-    return regex_budget.timed(global_rules.around(route, global_rule_deps, deps.on_global_rejection))
+    return regex_budget.timed(global_rules.around(serve_request, global_rule_deps, deps.on_global_rejection))
 end
 
 local route_client_request = new_route_handler({
@@ -121,14 +122,14 @@ local route_client_request = new_route_handler({
     upstreams = upstreams,
     ip_allow_lists = client_lists,
     handover = request_handover,
-    on_no_listener = connection.hang_up,
+    on_no_listener = connection.hang_up, -- closes the connection if no listener of a Gateway accepts the request
     shedding = overload.shedding, -- rejects requests under overload
     peers = peer_registry, -- counts the requests in flight to each endpoint
     metrics = config.metrics and metrics or nil,
     begin_trace = tracer and tracer.begin,
     body_space = body_space, -- reserves disk space for buffered bodies
-    -- The name of an nginx location that differs from the default one only in that it runs filters. If a route would use that
-    -- location, and its filters are simple enough, the routing phase runs the filters itself and saves the jump.
+    -- The name of the nginx location that has the default settings, and also runs filters. A route with filters normally needs an internal
+    -- redirect to its location. If that location is this one, and the filters need no later phase, they run at once instead.
     default_filter_location = config.plain_steps,
     -- Picks the nginx locations that enforce concurrency limits.
     concurrency_limits = limited.new(config, upstreams),
@@ -136,19 +137,20 @@ local route_client_request = new_route_handler({
     uploads = uploads.new({
         config = config, get = get_variable, bodies = body_space, defer = core.cleanups.defer,
     }),
-    -- Lua writes the headers of the backend request only if there are no trusted proxies.
+    -- Writes the forwarding headers of the backend request, such as X-Real-IP. With trusted proxies, nginx.conf sets them instead.
     write_backend_headers = not config.trusts and request_head.new(variables, headers.list),
 })
 
 --- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
--- The wrapper ends HTTP/1 keepalive in a worker that a reload has replaced.
+-- In a worker that a reload has replaced, the wrapper adds "Connection: close" to HTTP/1 responses, so that clients move to a new worker.
 _M.route = last_request.around(route_client_request, { get = get_variable, counters = counters, load = config.load })
 
 -- Serve ACME HTTP-01 tokens before routing.
 if config.acme then
     _M.route = acme.around(_M.route, {
         ngx = ngx, get = get_variable, meta = meta, decode = cjson.decode,
-        -- An Ingress class can listen on its own IP addresses. A token is not served on the addresses of another class.
+        -- An Ingress class can listen on its own IP addresses. This reports whether the hostname `name` is not served on the address at
+        -- which the request has arrived, because the two belong to different classes. The token is then not served either.
         is_in_other_class = function(name)
             local stamp = state:stamp()
             return routing.listeners:withholds(routing.current_port(stamp), name, stamp)

@@ -8,7 +8,9 @@
 -- the methods of runtime.lua. A cluster has these fields:
 --
 --   name, weight, standby  as the daemon pushed them
---   ready, draining, size  the lists of its ready and of its draining peers, and their total number
+--   ready                  the list of its peers that normally get the requests
+--   draining               the list of its other peers, such as terminating pods
+--   size                   the number of peers in both lists
 --   in_use                 its weight is above 0, or it is a standby
 --   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
 --   draining_is_backup     its draining peers take over when no ready peer is available
@@ -18,7 +20,8 @@ local base = require "headgate.upstream.runtime"
 -- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers.
 --   has_backup  other peers can take over, so all peers of this list may be blocked
 --   available   a set that receives the peers that accept new requests, or false to collect none
--- It returns whether the list is in panic mode (see update_blocked below), and how many of its peers accept new requests.
+-- It returns two values: whether the list is in panic mode, and how many of its peers accept new requests. Panic mode means that most peers
+-- of a list without a backup are ejected, and that their ejections are therefore ignored.
 local update_blocked_in_list = base.update_blocked_in_list
 local DO_NOT_COLLECT = false
 
@@ -61,8 +64,8 @@ local function choose_serving(clusters)
     return any_weighted_healthy or any_standby_healthy
 end
 
---- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
--- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
+--- Recompute which peers are blocked. Panic mode is decided for each cluster separately. Suppose that a cluster with 8 of the upstream's 10
+-- pods dies. Over the whole upstream, that would trigger panic mode, and the dead pods would get requests again.
 function methods:update_blocked()
     local any_cluster_healthy = choose_serving(self.clusters)
     local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
@@ -88,8 +91,9 @@ function methods:update_blocked()
     self:store_availability(any_panic, total_available, available)
 end
 
---- Report whether a peer has left the upstream. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks
--- them as down. They count as having left, too.
+--- Report whether a peer has left the upstream. The balancer asks this after a failed try, because it retries more requests if their peer
+-- is gone. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks them as down. So such peers count as
+-- having left, too.
 function methods:has_left(address)
     local peer = base.peers_by_address(self)[address or ""]
     if not peer or peer.gone then -- a push has removed the peer
@@ -142,8 +146,8 @@ function _M.update(runtime, pushed)
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)
-    -- Drop the function that recognizes test requests, which select a cluster by a header. It belongs to the old settings, and
-    -- upstream/clusters.lua installs a new one if needed.
+    -- runtime.is_test() recognizes a test request, which selects a cluster by a header. The function belongs to the old settings, so drop
+    -- it. upstream/clusters.lua installs a new one if needed.
     runtime.is_test = nil
     -- Install this file's methods on the runtime. Without clusters, assigning nil restores the normal methods.
     for name, method in pairs(methods) do

@@ -1,5 +1,8 @@
---- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits.
--- The entry point is runtime:update(), at the end of this file.
+--- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits. The
+-- entry point is runtime:update(), at the end of this file.
+--
+-- The `ready` peers normally get all new requests. The `draining` peers, such as terminating pods, keep their sticky sessions, and get new
+-- requests only in place of the ready peers.
 --
 -- `self` is always the runtime state of one upstream in this worker. Through self.registry, it cooperates with the other workers:
 --   * Each worker writes its own count into a shared counter, so that a limit of 100 requests applies to all workers together.
@@ -20,16 +23,18 @@ local _M = {}
 local runtime = base.class -- the methods and default fields of every `self`
 local build_peer_index, key_of, peers_by_address = base.build_peer_index, base.key_of, base.peers_by_address
 local set = base.set -- set(table, field, value) assigns only if the value differs, so that default values take no memory
-local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE -- the share of traffic with which a slow start begins, and an empty table
-local UNLIMITED_ADMISSION = base.UNLIMITED_ADMISSION -- the value of self.admission for upstreams that never had a concurrency limit
-local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase always examines responses with this status or a higher one
+-- LEAST_SHARE is the fraction of its normal traffic with which a peer begins its slow start.
+local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE
+local UNLIMITED_ADMISSION = base.UNLIMITED_ADMISSION -- self.admission enforces the concurrency limits; this default admits every request
+local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499
 
 -- These must match the defaults of Ejection in gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 -- The algorithms that need to know the number of requests in flight.
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
--- Fill in the defaults of the pushed ejection settings. Also return the lowest status that the log phase must examine.
+-- Fill in the defaults of the pushed ejection settings. The second result is the lowest status that may be a failure. To save time, the log
+-- phase can skip responses below it. It is normally 499, but 429 if the settings count 429 as a failure.
 local function read_ejection(pushed)
     local statuses -- the set of statuses that count as failures, or nil
     local lowest_status = CLIENT_CLOSED
@@ -59,7 +64,7 @@ end
 
 --- Return how many keepalive connections to one peer each worker may have. Their total stays below the peer's concurrency limit,
 -- so that the peer always has a free thread for a new connection. For example, a limit of 100 and 32 workers give 3 each.
-local function keepalive_share(limit, workers)
+local function max_keepalive_per_worker(limit, workers)
     -- A single worker may use the whole limit, because no other worker needs a connection.
     return workers == 1 and limit or math.floor((limit - 1) / workers)
 end
@@ -87,8 +92,8 @@ local function get_or_create_peer(self, peer_index, address)
     return peer
 end
 
--- Begin the slow start of a peer that a recent push has added, unless this slow start or a later one has begun already. The peer first gets
--- only a small share of its normal traffic.
+-- Begin the slow start of a peer that a recent push has added, so that it first gets only a small part of its normal traffic. Every push
+-- calls this for every peer, and the comparison of the times keeps a running slow start from beginning again.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_start_at or 0) then
@@ -146,8 +151,9 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
     return any_in_flight
 end
 
---- Set holder.counter to the shared counter of a key, and write this worker's count into it. A nil key releases the counter, and sets this
--- worker's count in it to 0. `holder` is the table that the count belongs to, such as a peer.
+--- Point holder.counter to the shared counter named `key`, and write this worker's count into it. `holder` is the table that is being
+-- counted, such as a peer. If the holder had another counter before, this worker's count in that counter is set to 0. So a nil key simply
+-- releases the counter.
 local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -161,9 +167,10 @@ local function assign_counter(counters, holder, key, count)
     end
 end
 
---- Connect the retry budget to the account that all workers share. Each request adds a little credit to that account, and each retry
--- spends some. The worker that creates the account tells the others, so that their requests add credit too.
-local function share_budget(self)
+--- Connect this worker's retry budget to the account in shared memory that all workers use. The budget limits retries: each request adds a
+-- little credit to the account, and each retry spends some. The worker that creates the account tells the others, so that their requests
+-- add credit too.
+local function connect_budget(self)
     local counters = self.registry.counters
     local key = ejections.key(self.id, budget.NAME)
     local existed = counters:exists(key)
@@ -176,7 +183,8 @@ local function share_budget(self)
     end
 end
 
---- Assign or renew the shared counters of the peers, the concurrency limit, the queue and the retry budget.
+--- Assign the shared counters of the peers, the concurrency limit, the queue and the retry budget. A counter expires unless it is looked up
+-- again, so peers.lua also calls this periodically.
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
     -- counts_per_peer says that the requests of each peer are counted. If a push has just switched that off, the peers still have counters
@@ -199,17 +207,17 @@ function _M.find_counters(self)
         end
     end
     if self.budget then
-        share_budget(self)
+        connect_budget(self)
     end
 end
 
---- Return the retry budget, and create it on first use. Before the first retry, counting the requests is enough.
+--- Return the retry budget, and create it on first use. Until its first retry, an upstream needs no budget, and only counts its requests.
 function _M.budget_of(self)
     if not self.budget then
         -- The budget starts with credit for this worker's earlier requests: self.requests is their number since the time self.since.
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
         self.budget:configure(self.pushed_budget)
-        share_budget(self)
+        connect_budget(self)
     end
     return self.budget
 end
@@ -236,7 +244,7 @@ local function apply_limits(self, limits)
     self.admission:configure(limits)
     self.peer_limit = limits.peer
     self.has_peer_limit = limits.peer ~= nil
-    self.keepalive_share = limits.peer and keepalive_share(limits.peer, self.registry.workers())
+    self.keepalive_share = limits.peer and max_keepalive_per_worker(limits.peer, self.registry.workers())
     self.has_concurrency_limit = self.admission.bounded
 end
 
@@ -258,8 +266,8 @@ local function apply_settings(self, config)
     set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
     set(self, "counts_per_peer", _M.tracks_requests(config))
     apply_limits(self, config.limits)
-    -- any_counted tells the router that some upstream counts its requests. It is never reset, because a counted request may still be
-    -- running.
+    -- any_counted is one flag for all upstreams. While it is false, route/backend.lua skips the code that releases a request's count. The
+    -- flag is never reset, because a counted request may still be running.
     self.registry.any_counted = self.registry.any_counted or self.counts_per_peer or self.has_concurrency_limit
 end
 
@@ -274,8 +282,8 @@ local function apply_peers(self, config, peer_index)
             pushed_peers[address].down = true
         end
     end
-    -- config.pods has one entry for each ready peer and then for each draining peer. If the peer is a NodePort with a single pod
-    -- behind it, the entry is that pod's address. Otherwise it is "".
+    -- A peer may be a NodePort with a single pod behind it. Consistent hashing and sticky sessions then need the pod's address, peer.pod.
+    -- config.pods has one entry for each ready peer and then for each draining peer: either that address, or "".
     for i, pod in ipairs(config.pods or EMPTY) do
         local peer = self.ready[i] or self.draining[i - #self.ready]
         peer.pod = pod ~= "" and pod or nil
@@ -285,7 +293,8 @@ end
 
 -- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
 function runtime:update(config)
-    -- The index has the peers by address, including removed peers that still have requests in flight.
+    -- Take the index of peers by address before apply_peers replaces the lists, so that it still has the peers that this push removes. A
+    -- stored index also has the peers that were removed earlier and still have requests in flight.
     local peer_index = self.peer_index or build_peer_index(self)
     apply_settings(self, config)
     local pushed_peers = apply_peers(self, config, peer_index)

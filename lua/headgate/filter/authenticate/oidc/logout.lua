@@ -19,13 +19,13 @@ function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
---- Each entry of the revocation list counts against the quota of a Kubernetes namespace. Release 0.3 did not record the namespace of a
--- logout, so its logouts count against this placeholder. The namespace affects only the quota, and not the lookup, so every policy still
--- finds these logouts.
+--- The revocation list is one list for all policies, but each entry counts against the quota of one Kubernetes namespace. Release 0.3 did
+-- not record the namespace of a logout, so its logouts count against this placeholder. A lookup ignores the namespace, so every policy
+-- still finds them.
 _M.UNKNOWN_NAMESPACE = "release-0.3"
 
---- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in `dict`, together with other login
--- data. They are not safe there: if many logins fill the dict, it evicts old entries, and a session that was logged out is valid again.
+--- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in the shared dict `dict`, together with
+-- other login data. If many logins fill that dict, it evicts old entries, and a session that was logged out would be valid again.
 -- @tparam table stores opens the shared-memory stores (shared/store.lua)
 function _M.import_old_logouts(dict, stores)
     for _, key in ipairs(dict:get_keys(0)) do -- 0 means all keys
@@ -94,7 +94,8 @@ function _M.new(deps)
         if conf.logouts:get(key) or deps.dict:get(key) then
             return true
         end
-        -- Fail closed: if the revocation list was reset, any session that began before the reset may have been on it.
+        -- If the revocation list runs out of room, its entries are dropped, and reset_at() returns the time of that. Any session that began
+        -- earlier may have been on the list, so fail closed.
         local reset_at = conf.logouts:reset_at()
         return reset_at ~= nil and session.began <= reset_at
     end
@@ -108,8 +109,8 @@ function _M.new(deps)
             conf.logouts:set(key, true, conf.lifetime)
             deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if deps.group then
-                -- Send the entry to the other hosts, as a key, a value and a TTL. The value tells them which namespace's quota the entry
-                -- counts against.
+                -- Send the entry to the other hosts. The arguments after the type are a key, a value and a TTL. The entry needs no value of
+                -- its own, so the value carries the namespace whose quota it counts against.
                 deps.group:copy(MESSAGE_TYPE, key, conf.logouts.namespace, conf.lifetime)
             end
         end
@@ -152,7 +153,7 @@ function _M.new(deps)
             redirect_url = redirect_url or url
             is_any_provider_down = is_any_provider_down or is_provider_down
         end
-        -- A request that a script has sent (a subresource) cannot follow a redirect to the provider, so it gets a page instead.
+        -- A subresource request, such as one that a script has sent, cannot follow a redirect to the provider. It gets a page instead.
         if redirect_url and not page.is_subresource(r) then
             return page.redirect(r, redirect_url)
         elseif is_any_provider_down then
