@@ -2,9 +2,9 @@
 -- about a request, and has no setting to turn that off. So nginx logs to a queue (an in-memory file) instead,
 -- and a timer copies the messages to the real log without their query strings.
 --
--- nginx only appends to the queue, so the copied messages must be removed from its start. The timer does that by punching a hole
--- (see fallocate(2)), which frees the memory without changing the file's size. The hole also records the read position: the next
--- reader seeks to the first data after it, even if the previous reader has crashed.
+-- nginx only appends to the queue, so the copied messages must be removed from its start. The timer does that by punching a hole (see
+-- fallocate(2)), which frees the memory without changing the file's size. So the file is a hole, followed by the messages that are still to
+-- be copied. No read position needs to be stored: a reader seeks to the end of the hole, even if the previous reader has crashed.
 --
 -- Access logs use the same kind of queue, so that a slow reader cannot block nginx. Their lines are copied unchanged.
 local bit = require "bit"
@@ -62,8 +62,9 @@ end
 --- Remove the query string from the value that follows `label` in a message.
 local function clean_value(label, value)
     if label == HOST_LABEL then
-        -- A client can put the text of HOST_LABEL into its query string. clean() then takes the rest of that query string for the value of
-        -- the host. A real hostname contains neither a quote nor "?", so cut the value at the first of these characters.
+        -- A client can put the text of HOST_LABEL into its query string. clean() then mistakes that text for the real label, and `value`
+        -- holds the rest of the query string and the real host. A real hostname contains neither a quote nor "?", so cut the value at the
+        -- first of these characters.
         return match(value, '^[^"?]*')
     end
     return without_query(value)
@@ -82,8 +83,8 @@ function _M.clean(line)
         return line
     end
     local parts = { sub(line, 1, label_end) }
-    -- `label` is the last label found so far, and label_end is its last position. Each iteration looks for the next label. If the message
-    -- has that label, the text between the two labels is the value of `label`.
+    -- `label` is the last label found so far, and label_end is the position of its last byte. A value ends where the next label begins. A
+    -- message need not have all labels, so each iteration looks for one, and does nothing if it is missing.
     for i = 2, #LABELS do
         local next_start, next_end = find(line, LABELS[i], label_end + 1, true)
         if next_start then
@@ -106,7 +107,7 @@ end
 --- Create the reader of one queue.
 -- @tparam table deps
 --   path: the path of the queue file
---   write: function(text, backlog_bytes), writes to the real log; backlog_bytes is how much the queue holds, including this chunk
+--   write: function(text, backlog_bytes), writes to the real log; backlog_bytes is how much the queue holds, including `text`
 --   yield: lets other requests run
 --   verbatim: true to copy lines unchanged, for an access log
 function _M.new(deps)
@@ -117,7 +118,7 @@ function _M.new(deps)
     }, mt)
 end
 
---- Copy the complete lines of a chunk to the real log.
+--- Copy the complete lines of a chunk, which is a piece of the queue of up to CHUNK_BYTES, to the real log.
 -- @treturn number the number of bytes consumed
 local function copy_lines(self, chunk, backlog_bytes)
     -- The empty capture () yields the position of the last line feed.
@@ -174,8 +175,8 @@ function _M:drain()
         return
     end
     local size = tonumber(C.lseek(fd, 0, SEEK_END))
-    if size ~= self.size_when_drained then
-        -- During a reload, another worker may hold the lock.
+    if size ~= self.size_when_drained then -- the file only grows, so the same size means that there is no new message
+    -- Only one worker may read the queue. During a reload, an old and a new worker both try to, so skip this turn if the lock is taken.
         local has_lock = C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0
         if has_lock then
             local is_empty = copy_chunks(self, fd)

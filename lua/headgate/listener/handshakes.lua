@@ -5,10 +5,12 @@
 --   class   the Ingress class for which the address is reserved; such a port has no listeners
 --   shared  true if Ingresses are served there too
 --   tls     true if its listeners expect TLS
---   stream  true if it has stream listeners
+--   stream  true if some of its listeners are stream listeners
 --
--- A `listener` is a listener of a Gateway, as the daemon has sent it. An invalid listener is marked `closed`: it serves nothing, but
--- still reserves its hostname.
+-- A `listener` is a listener of a Gateway, as the daemon has sent it. These flags are used here:
+--   stream    the stream process serves it
+--   closed    it is invalid, and serves nothing, but still reserves its hostname
+--   optional  it asks for a client certificate, but also accepts clients without a valid one
 local normalize_name = require("headgate.http.text").server_name
 
 local gsub = string.gsub
@@ -17,7 +19,7 @@ local _M = {}
 
 -- The maximum number of intermediate certificates between a client certificate and its CA.
 local VERIFY_DEPTH = 8
--- The stream process is told the listener ID of each connection that is handed over. With this ID, the connection is closed instead.
+-- hand_over(listener ID) passes a connection to the stream process. With this value in place of an ID, the connection is closed instead.
 local CLOSE_CONNECTION = ""
 
 -- "shop.example.com" gives "*.example.com".
@@ -25,9 +27,10 @@ local function wildcard_of(name)
     return (gsub(name, "^[^.]+", "*"))
 end
 
---- Select the certificates to offer for a server name. The first rule that matches applies:
---   1. The exclusive certificate for the name, or else for its wildcard. Such a certificate has the flag `only`: its names get no other
---      certificate, and other names never get this one.
+--- Select the certificates to offer for a server name. A certificate with the flag `only` is "exclusive": its names get no other
+-- certificate, and it is never offered for other names. All other certificates are "ordinary". The first of these choices that exists is
+-- returned:
+--   1. The exclusive certificate for the name, or else for its wildcard.
 --   2. The ordinary certificates that cover the name.
 --   3. All ordinary certificates.
 local function select_certificates(certificates, name)
@@ -75,9 +78,10 @@ end
 
 --- Create the handlers for the two TLS phases: the ClientHello phase, and then the certificate phase.
 --
--- Both phases take part in checking client certificates. A resumed TLS session skips that check, so each session must record which CAs have
--- verified it. The ClientHello handler therefore "binds" the session to the listener's CA bundle, whose ID is listener.authorities. The
--- certificate handler then has the client verified against the same bundle.
+-- Both phases take part in checking client certificates. A client that resumes a TLS session is not verified again. So a session that was
+-- verified with the CAs of one listener must not be resumed on a listener with other CAs. To prevent that, the ClientHello handler "binds"
+-- the session to the listener's CA bundle, whose ID is listener.authorities. The certificate handler then has the client verified with that
+-- bundle.
 -- @tparam table deps
 --   ssl: ngx.ssl
 --   listeners: looks up ports and listeners (listeners.lua)
@@ -94,8 +98,8 @@ function _M.new(deps)
 
     --- Find the port and the listener of the current handshake.
     -- @tparam function read_server_name returns the SNI; each TLS phase has its own function for that
-    -- @treturn table|nil the port, or nil if it belongs neither to a Gateway nor to an Ingress class
-    -- @treturn table|false the listener
+    -- @treturn table|nil the port, or nil if the handshake is left to the ordinary Ingresses
+    -- @treturn table|false|nil the listener, if one matches the server name. This and the further results are nil on a class's port.
     -- @treturn string the normalized server name
     -- @treturn boolean whether the connection comes from `headgate explain`
     local function find_listener(read_server_name)
@@ -111,7 +115,7 @@ function _M.new(deps)
             return port
         end
         local listener = port.tls and listeners:choose(port, name)
-        -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI.
+        -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI (name is "").
         if port.shared and (not listener or name == "") then
             return nil
         end
@@ -157,12 +161,14 @@ function _M.new(deps)
                 return
             end
 
-            -- The configuration can change between the two phases. For example, the session was bound to CA bundle A, but the listener now
-            -- has bundle B or none. The session would later count as verified by A, so reject the handshake if the bound bundle,
-            -- connection.ca_bundle_id(), is not the one that is needed. Without a ClientHello handler, no session is ever bound.
-            local ca_bundle_id = has_certificate and listener.authorities or nil -- nil if no client certificate is needed
+            -- Check that the session is bound to the CA bundle that is needed, because a push can change the listener between the two
+            -- phases. For example, the session was bound to bundle A, but the listener now has bundle B or none. If the handshake went on,
+            -- the session could be resumed as if A had verified the client.
+            local ca_bundle_id = has_certificate and listener.authorities or nil -- the needed bundle; nil without client certificates
+            -- Only a ClientHello handler binds sessions. So there is nothing to compare if there is no such handler, and no bundle is
+            -- needed.
             local must_check_binding = ca_bundle_id or deps.has_hello_handler
-            if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then
+            if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then -- the call returns the bound bundle's ID, or nil
                 return deps.reject("client-ca-unavailable")
             end
 
@@ -204,7 +210,8 @@ function _M.new(deps)
             if not listener and port.stream then -- the port has stream listeners, but no listener has this server name
                 return hand_over(CLOSE_CONNECTION)
             end
-            -- The connection stays in nginx, so OpenSSL may now read bytes beyond the ClientHello.
+            -- Connections start without OpenSSL's read-ahead, because the stream process needs the bytes after the ClientHello to stay in
+            -- the socket. This connection stays in nginx, so read-ahead is safe.
             connection.enable_read_ahead()
             if listener and listener.authorities then
                 connection.bind_to_ca_bundle(listener.authorities)

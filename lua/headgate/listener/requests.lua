@@ -10,7 +10,8 @@
 --   listener.optional     true if clients without a valid certificate are accepted too
 --   listener.stream       true if the listener serves TLSRoutes instead of HTTP
 --   listener.closed       true if the listener is invalid and serves nothing
--- The port that stands for a local address and port number on which no Gateway has a listener, and no Ingress is served.
+
+-- The lookup returns this special port where nothing may be served, such as on a Gateway's address with a port number that has no listener.
 local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").PORT_WITHOUT_LISTENER
 local normalize_name = require("headgate.http.text").server_name
 
@@ -23,7 +24,8 @@ local CLOSE_WITHOUT_RESPONSE = 444
 local MISDIRECTED = 421
 local UNIX_FIRST_BYTE = byte("u") -- $server_addr starts with "unix:" on a Unix socket
 
---- Return a function that looks up the port of the current request. On a Unix socket, the PROXY protocol header gives the destination.
+--- Return a function that looks up the port of the current request. A request on a Unix socket has no local IP address. Its PROXY protocol
+-- header then gives the address and port number that the client connected to.
 local function port_finder(deps)
     local listeners, get, get_integer = deps.listeners, deps.get, deps.get_integer
     return function()
@@ -52,7 +54,7 @@ end
 --   router: the router to wrap
 --   get, get_integer: read an nginx variable as a string and as an integer
 --   connection: low-level access to the client's TLS connection
---   destination: returns the raw local address of the connection
+--   destination: returns the connection's local address in binary form, which serves as a cache key
 --   skip_client_certificates: true to skip client certificate checks, for a router that only describes requests
 -- @treturn table a router whose method host() is find_host below
 function _M.router(deps)
@@ -74,19 +76,20 @@ function _M.router(deps)
         return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 
-    --- Check that the TLS handshake was made for host_listener, the listener that the Host header selects. Without this check, a client
-    -- could connect with the SNI of a public listener, and then send the Host of a listener that requires a client certificate. `name` is
-    -- the hostname in the Host header. Return nothing if the check passes, and otherwise a status and perhaps a reason.
+    --- Check that the TLS handshake was made for the listener that the request asks for. The SNI selects one listener (sni_listener), and
+    -- `name`, the hostname in the Host header, selects another or the same (host_listener). Without this check, a client could connect with
+    -- the SNI of a public listener, and then send the Host of a listener that requires a client certificate.
+    -- @return nothing if the check passes; otherwise the status with which to reject the request, and perhaps a reason
     local function check_handshake(port, host_listener, name)
         local sni = get("ssl_server_name")
-        if not sni and get("https") ~= "on" then
+        if not sni and get("https") ~= "on" then -- plain HTTP; a request with an SNI has certainly used TLS
             return CLOSE_WITHOUT_RESPONSE, "the listeners of this port expect TLS"
         end
         local sni_listener = host_listener
         if sni ~= name then
             sni_listener = listeners:choose(port, normalize_name(sni))
         end
-        if not client_certificate_ok(sni_listener) then
+        if not client_certificate_ok(sni_listener) then -- the handshake has followed the settings of sni_listener
             return CLOSE_WITHOUT_RESPONSE
         elseif host_listener and host_listener.stream then
             return MISDIRECTED, "listener " .. host_listener.id .. " gives connections to TLSRoutes"
@@ -95,14 +98,15 @@ function _M.router(deps)
         end
     end
 
-    --- Find the host (a hostname with its routes) for the current request. The first two results are those of the wrapped router, and
-    -- the other two are set only on a Gateway's port.
+    --- Find the host (a hostname with its routes) for the current request. This is called as the method host(), so `_` is the unused self.
+    -- The first two results are those of the wrapped router. The other two are set only on a Gateway's port.
     -- @treturn table|nil the host
     -- @treturn boolean|nil true if the host exists but could not be loaded
     -- @treturn number|nil the status with which to reject the request
     -- @treturn table|string|nil for `headgate explain`: the listener, or the reason why there is no host
     local function find_host(_, name, config_version)
-        -- `port` is false or nil if no Gateway or Ingress class uses it. port_at caches the result of find_port by the local address.
+        -- Look up the port. in_use() is false if no Gateway or Ingress class has any port. port_at() calls find_port only once for each
+        -- local address, and caches the result.
         local port = listeners:in_use(config_version) and listeners:port_at(destination(), find_port)
         if not port then -- only ordinary Ingresses are served here
             return router:host(name, config_version)
@@ -133,7 +137,7 @@ function _M.router(deps)
         return host, load_failed, nil, listener
     end
 
-    -- Only host() is replaced. All other fields are read from and written to the wrapped router.
+    -- Only host() is replaced. match() is the wrapped router's own function, and all other fields are read from and written to that router.
     return setmetatable({ host = find_host, match = router.match }, {
         __index = router, __newindex = router,
     })

@@ -6,29 +6,30 @@ local KEY_PREFIX = "connections/"
 -- A "user" is a Service or a client that holds connections. Finding the users takes a census, which is an expensive scan of all
 -- connections. So a worker lists the largest users only when this fraction of its connections is busy.
 local LIST_USERS_THRESHOLD = 0.5
--- With HTTP/3, the census is needed much earlier. nginx counts the streams of idle clients as busy connections, and only a census can
--- find and subtract them.
+-- With HTTP/3, a worker takes a census at this much lower fraction. nginx counts the streams of idle HTTP/3 clients as busy connections, so
+-- the published number would be too high. Only a census can find these streams, so that they can be subtracted.
 local HTTP3_CENSUS_THRESHOLD = 0.02
 local CENSUS_MAX_AGE = 5 -- seconds
 local MAX_USERS = 3
 local REMEMBER_SHEDDING_SECONDS = 60
 
--- List the Services and clients that hold the most connections, largest first. Users below 5 % are left out.
+-- List the users that hold the most connections, largest first. Users with less than 5 % of the busy connections are left out. A connection
+-- can count twice: for its Service, and for its client.
 local function largest_users(census)
     local connections_by_user = {}
     local function add(name, used)
         connections_by_user[name] = (connections_by_user[name] or 0) + used
     end
-    -- census.accounts has the usage of each Service. A Service's dominant client, if it has one, is the client IP that holds more than half
-    -- of the Service's connections.
+    -- census.accounts has one entry for each Service: `total` is its number of connections, and `clients` has that number by client IP. A
+    -- client is listed only if it is the Service's dominant_client, which means that it holds more than half of the total.
     for _, usage in pairs(census.accounts) do
         add("Service " .. usage.service, usage.total)
         if usage.dominant_client then
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Two kinds of connection count towards no Service. census.slow_clients has the number of slow connections of each client IP that has
-    -- too many. census.incomplete lists the other connections that have no admitted request.
+    -- Connections whose request has not fully arrived or has not been admitted belong to no Service. If one client IP has too many slow
+    -- ones, their number is in census.slow_clients. The list census.incomplete has the rest.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end
@@ -72,7 +73,7 @@ function _M.new(deps)
             last_closed_at = deps.now()
             deps.count_closed(closed)
         end
-        -- A worker sheds load by closing connections or by refusing requests. The field `refused` reports both.
+        -- A worker sheds load in two ways: it closes connections, or it rejects requests. Despite its name, report.refused covers both.
         local last_shed_at = math.max(last_closed_at, deps.shedding.refused_at or -math.huge)
         local report = {
             used = connections.busy(), limit = connections.limit, users = {},
@@ -84,7 +85,7 @@ function _M.new(deps)
             if busy_without_idle_streams >= LIST_USERS_THRESHOLD * report.limit then
                 report.users = largest_users(census)
             end
-            -- census.pooled lists the idle keepalive connections to backends. They are not reported as used, because they are closed when
+            -- Also subtract the idle keepalive connections to backends (census.pooled). nginx counts them as busy, but they are closed when
             -- room is needed.
             report.used = math.max(0, busy_without_idle_streams - #census.pooled)
         end

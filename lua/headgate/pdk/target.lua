@@ -3,8 +3,8 @@
 --
 -- For example, replacing the prefix /old with /new turns the target /old/a%2Fb?x=1 into /new/a%2Fb?x=1.
 --
--- nginx proxies to the value of $hg_pool. That is the name of an upstream block, optionally followed by a target, as in "pool/new?x=1".
--- Without such a target, the backend receives the normalized path, $uri.
+-- nginx proxies to the value of the variable $hg_pool. That is the name of an upstream block, optionally followed by a target. For example,
+-- "pool/new?x=1" requests /new?x=1 from the upstream block "pool". Without a target, the backend receives the normalized path, $uri.
 --
 -- To avoid copying, long values may be spans: string-like views of nginx's memory (span.lua). `r` is the request object.
 local buffer = require "string.buffer"
@@ -19,7 +19,7 @@ local gsub, match, put = string.gsub, string.match, span.put
 local _M = {}
 
 local QUESTION_MARK, SLASH = byte("?"), byte("/")
-local KEEP_WHOLE_PATH = { to = "", prefix = "" }
+local KEEP_WHOLE_PATH = { to = "", prefix = "" } -- a change for text() that replaces an empty prefix with nothing
 
 -- The percent-encoding of each byte that clients may send unescaped, but that must be escaped for the backend. Other bytes map to false.
 local ESCAPES = {}
@@ -54,8 +54,8 @@ end
 
 --- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
-    -- Read the target that send() has stored, if any. In a dry run of `headgate explain` (r.explaining), it is in $headgate_target.
-    -- Otherwise it is the part of $hg_pool that starts at the first slash.
+    -- Read the target that send() has stored, if any. send() normally appends it to $hg_pool, where it starts at the first slash. In a dry
+    -- run of `headgate explain` (r.explaining), send() stores it in $headgate_target instead.
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
@@ -70,8 +70,10 @@ end
 -- @param target the target as the client sent it ($request_uri), with or without the query
 -- @param path the decoded and normalized path ($uri)
 function _M.has_dot_segments(target, path)
+    -- Shortcut: removing a segment shortens the path. So none was removed if the two are equal, or if the target's query begins right after
+    -- as many bytes as the normalized path has.
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
-        return false -- the target's path is as long as the normalized path, so no segment was removed
+        return false
     end
     -- Decode the raw path byte by byte. Any difference from the normalized path means that a segment was removed.
     local raw_path = path_of(target)
@@ -79,7 +81,7 @@ function _M.has_dot_segments(target, path)
     local decoded_length = 0
     local previous_byte = 0
     while position <= #raw_path do
-        local decoded_byte, next_position = decode_at(raw_path, position)
+        local decoded_byte, next_position = decode_at(raw_path, position) -- reads one plain byte, or one escape such as "%2F"
         local is_repeated_slash = decoded_byte == SLASH and previous_byte == SLASH
         if not is_repeated_slash then -- nginx merges slashes
             decoded_length = decoded_length + 1
@@ -115,7 +117,7 @@ local function skip_decoded_bytes(raw_path, bytes_to_skip)
     return rest
 end
 
--- Append text to the buffer, with the bytes in ESCAPES percent-encoded. put(buffer, text) also accepts spans, and returns the buffer.
+-- Append text to the buffer `out`, with the bytes in ESCAPES percent-encoded. put(out, text) is like out:put(text), but also accepts spans.
 local function append_escaped(out, text)
     local from = 1
     for position = 1, #text do
@@ -134,9 +136,10 @@ local function append_remainder(out, raw_path, path, prefix_length)
     if prefix_length >= #path then
         return
     end
-    -- A raw path with dot segments could escape from the new prefix: /old/../old/a would become /new/../old/a. So use the normalized
-    -- path instead. Java servlet containers also treat "/..;" as "/..", which nginx does not, so escape that semicolon.
-    -- The search for ";" alone is cheap, and saves the second search for most paths.
+    -- In two cases, the raw path could escape from the new prefix. We then append the rest of the normalized path instead, encoded afresh:
+    --   - The raw path has dot segments. For example, /old/../old/a would become /new/../old/a.
+    --   - The path contains "/..;". nginx leaves that alone, but Java servlet containers read it as "/..". So we also encode its semicolon.
+    -- The search for ";" alone is cheap, and saves the search for "/..;" for most paths.
     local has_servlet_traversal = path:find(";", 1, true) and path:find("/..;", 1, true)
     if has_servlet_traversal or _M.has_dot_segments(raw_path, path) then
         local encoded = escape(tostring(path:sub(prefix_length + 1)))
@@ -157,7 +160,7 @@ local target_buffer = buffer.new()
 
 --- Build the new target: the encoded path and the query.
 -- @tparam table|nil change {to = "/new"} replaces the whole path, {to = "/new", prefix = "/old"} replaces a prefix,
---   and nil only resolves dot segments
+--   and nil keeps the path, apart from resolving its dot segments
 -- @tparam string|nil query replaces the request's query
 -- @return a string or span that is valid until the next call
 function _M.text(r, change, query)
@@ -166,7 +169,7 @@ function _M.text(r, change, query)
     target_buffer:reset():put(change.to)
     if change.prefix then
         local raw_path = path_of(get("request_uri", span.of))
-        append_remainder(target_buffer, raw_path, r.path, #change.prefix)
+        append_remainder(target_buffer, raw_path, r.path, #change.prefix) -- r.path is the decoded and normalized path
     end
     if #target_buffer == 0 then
         target_buffer:put("/")
@@ -189,9 +192,9 @@ local pool_buffer = buffer.new()
 
 --- Make nginx request the given target from the backend. $hg_pool must already name the upstream block.
 function _M.send(r, target)
-    if find(r.route.pool or "", "grpc", 1, true) then
-        -- grpc_pass takes no target, so change $uri instead, which holds a decoded path. nginx encodes $uri again for the backend, but
-        -- leaves semicolons as they are. Java servlet containers treat "/..;" as "/..", so that semicolon must be escaped here.
+    if find(r.route.pool or "", "grpc", 1, true) then -- the route's upstream block is one for gRPC
+    -- grpc_pass takes no target, so set $uri instead. $uri holds a decoded path, which nginx encodes again for the backend. But nginx does
+    -- not encode semicolons, and Java servlet containers read "/..;" as "/..". So replace that semicolon after decoding.
         local encoded_path = match(tostring(target), "^[^?]*")
         local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path

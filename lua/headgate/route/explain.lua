@@ -7,8 +7,9 @@ local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
 
---- Find the rule of a virtual host that leads to a route. This reverses the router's lookup, in which the route for the exact path
--- /cart, for example, is host[host.paths.exact["/cart"]].
+--- Find the type and path of the rule that leads to a route. An Ingress route does not record them, so search the host's path indexes for
+-- it. These indexes map a path to the key under which the host stores the route. For example, the route for the exact path /cart is
+-- host[host.paths.exact["/cart"]].
 -- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
 -- @treturn string|nil the rule's path; a prefix has no trailing slash
 local function find_rule(host, route)
@@ -17,7 +18,8 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- The router keeps most paths in host.paths. The prefixes over which a regex may win are in a second, optional table of the same form.
+    -- Most paths are indexed in host.paths. The paths that lose to a matching regex are in a second index of the same form, which may be
+    -- nil.
     local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
@@ -49,8 +51,8 @@ local function describe(host, route, request_path)
     end
     return {
         type = kind, path = path, source = route.source,
-        protected = route.protected, -- the request is rejected, so that it cannot bypass an access check
-        unavailable = route.unavailable == true or nil, -- the route's objects are invalid; nil omits the field
+        protected = route.protected, -- the route stands for a rejection; see router.closing below
+        unavailable = route.unavailable == true or nil, -- true if the route rejects all requests; any other value is omitted
         maxBody = route.maxBody,
         policy = route.policy, -- the timeouts and the number of tries
         profile = route.profile, -- the nginx location that proxies the request
@@ -78,6 +80,7 @@ function _M.watch(deps)
     function router.host(_, name, config_version)
         -- The last result is the Gateway listener, or a text that says why there is none.
         local host, load_failed, reject_status, listener_or_reason = deps.router:host(name, config_version)
+        -- `name` is the requested hostname. `host` is the configured name that it matches, such as "*.example.com".
         report = { revision = deps.revision(), name = name, host = host and host.name, broken = load_failed }
         report.closed = reject_status == 444 or nil -- 444 makes nginx close the connection without a response
         if type(listener_or_reason) == "table" then
@@ -113,8 +116,9 @@ function _M.watch(deps)
         return route
     end
 
-    -- Suppose that one rule protects /admin with a login, but a request under /admin has matched another rule without it.
-    -- The router then returns a route that rejects the request.
+    -- Test the route's deny prefixes, which the router calls closings. A deny prefix is a path that the route must not serve, because
+    -- another rule protects it. For example, a public route for "/" must not serve /admin, whose rule has a login. If one matches, the
+    -- router returns a substitute route that rejects the request.
     function router.closing(_, route, path)
         local rejecting_route = deps.router:closing(route, path)
         if rejecting_route then
@@ -154,7 +158,8 @@ function _M.watch(deps)
         deps.publish(report)
     end
 
-    -- Record that a rule for all hosts has rejected the request before routing.
+    -- Record that a rule for all hosts, such as a blocked client IP, has rejected the request. That happens before router.host has started
+    -- a report, so publish a new one.
     local function refused(reason)
         deps.publish({ revision = deps.revision(), notes = { reason } })
     end
@@ -177,7 +182,8 @@ function _M.phase(deps)
         local address = var.proxy_protocol_server_addr or ""
         local is_ipv6 = find(address, ":", 1, true)
         var.headgate_server_addr = is_ipv6 and "[" .. address .. "]" or address
-        -- The scheme "forwarded" means that trusted proxies are configured. Decide the trust by the simulated client IP.
+        -- The scheme "forwarded" means that trusted proxies are configured. $headgate_trusted says whether the X-Forwarded-* headers are
+        -- believed, and nginx has derived it from the real sender. $headgate_explain_trusted is the same flag for the simulated client IP.
         if scheme == "forwarded" then
             var.headgate_trusted = var.headgate_explain_trusted
         end

@@ -19,21 +19,23 @@ local MAX_GROUP_PATTERNS = 64
 local MAX_GROUP_BYTES = 4000
 
 -- A host's regexes are a list in the order of their priority. The "rank" of a regex is its place in that list, so the lowest rank wins.
--- Each regex is an array: { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }.
+-- Each regex is an array: { pattern, position of its route or rule, length of the pattern's literal prefix, 1 if the regex may be joined }.
 local PATTERN, LITERAL_LENGTH, JOINABLE = 1, 3, 4
 
---- Return the literal prefix of a regex, unescaped and in lower case.
+--- Return the literal prefix of a regex, unescaped and in lower case. For example, "/API/v1\.0/.*" gives "/api/v1.0/". The index ignores
+-- letter case, because many regexes do. For a case-sensitive regex, that costs at most a needless match.
 local function literal_prefix(regex)
     local pattern, literal_length = regex[PATTERN], regex[LITERAL_LENGTH]
     local prefix = sub(pattern, 1, literal_length or 0)
-    prefix = gsub(prefix, "^%(%?%-i%)", "") -- remove a leading "(?-i)"
+    prefix = gsub(prefix, "^%(%?%-i%)", "") -- remove a leading "(?-i)", which is no text, but makes the regex case-sensitive
     prefix = gsub(prefix, "\\(.)", "%1") -- remove the backslashes of escaped characters
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
---- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, and a
--- "cursor" is a place in a bucket. For example, if bucket[2] to bucket[7] form a group, the result is
--- { [2] = { pattern = "(?:a)|(?:b)|...", next_cursor = 8 } }.
+--- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, such as { 1,
+-- 2, 5 }. A "cursor" is an index into such a list.
+-- @treturn table each group under the cursor of its first regex. For example, if bucket[2] to bucket[7] form a group, the result is
+--   { [2] = { pattern = "(?:a)|(?:b)|...", next_cursor = 8 } }.
 local function join_patterns(regexes, bucket)
     local group_by_cursor = {}
     local parts, bytes = {}, 0
@@ -116,9 +118,10 @@ function _M.begin(index, path)
     return bucket_count
 end
 
---- Return true if no pattern of a group matches. After a regex error, return false, so that the patterns are tried one by one.
+--- Return true if no pattern of a group matches, so that the group can be skipped. If the joined pattern fails to compile or to run, return
+-- false, so that the patterns are tried one by one.
 local function rules_out(group, path, re_find, options)
-    if not group.pattern then
+    if not group.pattern then -- removed below, during an earlier request
         return false
     end
     local from, _, err = re_find(path, group.pattern, options)
@@ -145,7 +148,8 @@ function _M.next(bucket_count, path, re_find, options)
         if not lowest_rank then
             return nil
         end
-        -- If a group starts at this regex and its joined pattern does not match, skip the whole group.
+        -- If a group starts at this regex and its joined pattern does not match, skip the whole group. If the joined pattern does match,
+        -- this call and the following calls return the group's regexes one by one.
         local group = buckets[best_bucket].group_by_cursor[cursors[best_bucket]]
         if not group or not rules_out(group, path, re_find, options) then
             cursors[best_bucket] = cursors[best_bucket] + 1

@@ -36,7 +36,8 @@ local REASON_BY_STATUS = {
 }
 local FROM_CACHE = { HIT = true, STALE = true, UPDATING = true, REVALIDATED = true } -- $upstream_cache_status of a cached response
 
---- Split one of nginx's lists that have a value for each try, such as "502, 504 : 200".
+--- Split one of nginx's lists that have a value for each try. For example, "502, 504 : 200" gives { "502", "504", "200" }. nginx writes the
+-- colon where the request was redirected internally.
 local function split(list)
     local values = {}
     for value in (list or ""):gmatch("[^%s,]+") do
@@ -56,7 +57,7 @@ local function last_try(get)
     end
     local statuses = split(get("upstream_status"))
     local connect_times = split(get("upstream_connect_time"))
-    local index = #statuses
+    local index = #statuses -- the position of the last try in each of the lists
     -- When a try fails, nginx adds the next try to its lists before it asks the Lua balancer for an endpoint. If the balancer denies
     -- that retry, the last entry describes a try that never happened, and must be skipped. The balancer records a denial by appending
     -- "-" to $headgate_peer.
@@ -80,17 +81,17 @@ local function last_try(get)
         end
     end
 
+    -- Normally, the endpoint has responded if the try has a header time. But nginx records none if the endpoint's status triggers a retry,
+    -- as a 503 may. Such a try has received bytes, and so has a try with a broken response. The block below tells the two apart by the
+    -- status, because nginx gives a broken try 502 or 504. After a denied retry, any received bytes count as a response.
     local responded = number_for_try("upstream_header_time") ~= nil
-    -- A try without a header time may still have received a response. If an endpoint responds with a status that triggers a retry, such as
-    -- 503, nginx records no header time. Such a try has received bytes, but so has a try with a broken response. The status tells the two
-    -- apart, because nginx gives a broken try 502 or 504. After a denied retry, any received bytes count as a response.
     if not responded and bytes_received > 0 then
         local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504
         responded = retry_denied or status_is_from_endpoint
     end
     return {
         failed_endpoints = table.concat(failed_endpoints, " "),
-        -- Only "IP:port" counts. Without an endpoint, nginx uses a Unix socket or the name of the pool.
+        -- `address` is nil unless it has the form "IP:port". If no endpoint was chosen, nginx lists a Unix socket or the upstream's name.
         address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
         seconds = number_for_try("upstream_response_time") or 0,
@@ -174,7 +175,8 @@ function _M.new(deps)
         elseif status == 502 then -- for example, the endpoint sent 101 although no upgrade was requested
             return "invalid-response"
         end
-        -- The endpoint has succeeded. So either the client has left, or the gateway has replaced the response with an error.
+        -- The endpoint has sent a successful status, but the client's status is an error. So either the client has left, or the gateway has
+        -- replaced the response with an error of its own.
         return status == CLIENT_CLOSED and "client-closed" or "fixed-response"
     end
 
@@ -191,7 +193,7 @@ function _M.new(deps)
     -- @treturn string|nil nil if the request has not failed after all
     local function infer_reason(status, try)
         if FROM_CACHE[get("upstream_cache_status") or ""] then
-            return status >= 400 and application_reason(status) or nil
+            return status >= 400 and application_reason(status) or nil -- a cached error has come from the application
         end
         if not try then -- the request was not proxied
             return nginx_reason(status)
@@ -205,7 +207,7 @@ function _M.new(deps)
         end
         if try.responded then
             return why_failed_after_response(status, try)
-        elseif status == CLIENT_CLOSED and try.seconds > LONG_WAIT_SECONDS then
+        elseif status == CLIENT_CLOSED and try.seconds > LONG_WAIT_SECONDS then -- the client has left after a long wait for the endpoint
             return try.connected and "client-gave-up" or "endpoint-unreachable"
         elseif is_proxy_error then
             return why_no_response(try)
@@ -235,7 +237,7 @@ function _M.new(deps)
     -- @treturn string|nil the reason; nil if the request has succeeded
     function self.finish(status, has_reason)
         -- Most requests end here: they have a successful status, no recorded reason, and a complete response.
-        local status_ok = status < 400 and status > NOT_HTTP -- this also excludes 0, which means that no response was sent
+        local status_ok = status < 400 and status > NOT_HTTP -- excludes NOT_HTTP (9), and also 0, which means that no response was sent
         if status_ok and not has_reason and not is_incomplete() then
             return nil
         end

@@ -5,7 +5,7 @@
 --
 -- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others.
 -- The result depends only on the current peers, so all workers and edge hosts agree. Eight points and 16 probes spread keys as evenly
--- as 300 points with one probe (the shares differ by 6 %), and the ring for 10,000 peers is built in milliseconds.
+-- as 300 points with one probe (the peers' numbers of keys differ by 6 %), and the ring for 10,000 peers is built in milliseconds.
 --
 -- Rejected alternatives: Maglev moves keys needlessly, and needs a hundred table entries per peer. Jump hash can only remove its
 -- last peer. Rendezvous hashing scans all peers for every request.
@@ -91,8 +91,8 @@ local function point_counter(peers)
     end
     local max_total_points = max(MAX_POINTS, BASE_POINTS * #peers)
     -- base_weight is the weight that earns BASE_POINTS points. Normally it is the greatest common divisor, so the weights 10 and 30 give 8
-    -- and 24 points. A higher base_weight gives fewer points. So it has two lower bounds, which keep the heaviest peer and the whole ring
-    -- within their limits.
+    -- and 24 points. But the weights 1 and 1000 would then give 8 and 8000 points. So base_weight is raised, which gives every peer fewer
+    -- points, until the heaviest peer and the whole ring stay within their limits.
     local minimum_for_heaviest_peer = largest / MAX_POINTS_FACTOR
     local minimum_for_ring = sum * BASE_POINTS / max_total_points
     local base_weight = max(divisor, minimum_for_heaviest_peer, minimum_for_ring)
@@ -105,8 +105,9 @@ local function ketama_point_count()
     return ketama.POINTS
 end
 
---- Report whether the previous ring has the same peers in the same order, so that its points can be reused. The weights and pods are
--- compared with the previous ring's own copies, because a configuration update changes the peer tables in place.
+--- Report whether the previous ring has the same peers in the same order, so that its points can be reused. A peer's points depend on its
+-- address, its weight, and its `pod`, which is the address of the only pod behind a NodePort. A configuration update changes the last two
+-- in place, in peer tables that both rings share. So compare them with the copies that the previous ring has made.
 local function has_same_peers(self, previous)
     local peers = self.peers
     if not previous or previous.is_ketama ~= self.is_ketama or #previous.peers ~= #peers then
@@ -122,8 +123,8 @@ local function has_same_peers(self, previous)
     return true
 end
 
---- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by bucket (one of the equal
--- sections into which build_ring divides the ring), and a bucket has about one point.
+--- Finish the sort that build_ring has begun. build_ring divides the ring into equal sections, called buckets, and orders the points by
+-- bucket. A bucket has about one point, so this insertion sort has little to move. owners[i] is the peer of points[i], and moves with it.
 local function sort_within_buckets(self)
     local points, owners, peers = self.points, self.owners, self.peers
     for i = 1, self.count - 1 do
@@ -161,7 +162,8 @@ local function build_ring(self, hash)
     local point_index = 0
     local bucket_starts = new_array("int32_t[?]", bucket_count + 1)
     for i = 1, #peers do
-        -- If the peer is a NodePort with one pod behind it, `pod` is that pod's address, and the peer takes the pod's place on the ring.
+        -- If the peer is a NodePort with one pod behind it, hash the pod's address (`pod`). The peer then gets the same keys as that pod
+        -- would.
         local address = peers[i].pod or peers[i].address
         local address_hash, second_hash = hash(address), fnv(address)
         self.slow_start_seeds[i] = second_hash
@@ -210,7 +212,7 @@ end
 -- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
 -- @tparam function hash function(string) returns a 32-bit number
 -- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
--- @tparam boolean|nil sticky true if the keys are sticky sessions; see may_receive_key
+-- @tparam boolean|nil sticky true if the keys are sticky sessions, which stay with a peer that hangs briefly
 -- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
@@ -218,8 +220,9 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
         -- Copies for has_same_peers(), because a later configuration update changes the peer tables in place.
         weights = {}, pods = {},
         slow_start_seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
-        -- To find a key's second choice, ranked() must exclude the first choice, but only for that one lookup. So lookups are numbered,
-        -- and peer i is excluded while excluded_in_lookup[i] equals lookup_number. The next lookup thus needs no cleanup.
+        -- To find a key's second choice, ranked() must exclude the first choice, but only during that one call. So each call of ranked() or
+        -- winner() increments lookup_number, and peer i is excluded while excluded_in_lookup[i] equals it. The next increment ends all
+        -- exclusions without any cleanup.
         excluded_in_lookup = {}, lookup_number = 0,
     }, mt)
     for i = 1, #peers do
@@ -252,7 +255,8 @@ local function distance(from, to)
     return d < 0 and d + RING_SIZE or d
 end
 
---- Return a key's first probe position, the step between its probes (double hashing), and the number of probes.
+--- Return a key's first probe position, the distance from each probe to the next, and the number of probes. Both the position and the
+-- distance are hashes of the key (double hashing).
 local function probe_sequence(self, key_hash)
     if self.is_ketama then
         return key_hash, 0, 1
@@ -283,12 +287,14 @@ local function closest_peer(self, key_hash)
     return self.owners[closest_point_index]
 end
 
---- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys. The peers that the
--- current call of ranked() has already passed over are excluded. ctx is the request's state, with the set of addresses that it has `tried`.
+--- Report whether a peer may receive a key. It may not in three cases:
+--   - It is unavailable for this request. ctx is the request's state, as for winner().
+--   - The current call of ranked() has excluded it, because it is an earlier choice for the key.
+--   - It is in slow start, and the key is not among the fraction peer.share of keys that it takes so far. Other peers have no `share`.
 local function may_receive_key(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
-    -- eligible() is true if this request has not tried the peer, and the peer is not blocked, for example after failures. A sticky session
-    -- also accepts a peer for which resumable() is true: one that only hangs briefly, as in a garbage collection.
+    -- eligible() is false if this request has already tried the peer, or if the peer is blocked, for example after failures. For a sticky
+    -- session, resumable() makes one exception: a peer that is blocked only because it hangs briefly, as in a garbage collection.
     local available = eligible(peer, ctx)
     if not available and self.sticky then
         available = resumable(peer, ctx.tried)
@@ -332,6 +338,7 @@ local function closest_available_peer(self, key_hash, ctx, ignore_slow_start)
     return closest_point_index and owners[closest_point_index]
 end
 
+--- Return the index of the peer that gets a key, or nil. The closest peer is usually available, so try that cheap search first.
 local function choose_peer(self, key_hash, ctx)
     local peer_index = closest_peer(self, key_hash)
     if may_receive_key(self, peer_index, key_hash, ctx, RESPECT_SLOW_START) then

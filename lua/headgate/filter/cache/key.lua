@@ -34,9 +34,11 @@ local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
--- The class of a request header says how it affects the cache. A policy can also put an ordinary header, a credential or the cookies
--- into the key, by listing the header in its setting keyHeaders. The order of the numbers matters, because put_headers() compares them
--- with > and >=.
+-- Each request header has a class, which says how it affects the cache. The order of the numbers matters, because put_headers() compares
+-- them with > and >=.
+--
+-- A policy can list headers in its setting keyHeaders. A listed header of the class ORDINARY, CREDENTIAL or COOKIE is always part of the
+-- key, and never makes the request bypass the cache. The comments below describe the headers that are not listed.
 local ORDINARY = 0 -- is not part of the key
 local ALWAYS_IN_KEY = 1 -- is part of the key, in plain text
 local FORWARDED = 2 -- comes from a trusted proxy, and is hashed into the key
@@ -56,15 +58,16 @@ for name in pairs(set_of [[
 ]]) do
     CLASSES[name] = UNCACHEABLE
 end
--- The gateway overwrites these headers. Where the new value matters, such as the scheme, the key already contains it.
+-- The gateway overwrites these headers, so the client's value does not matter. Where the new value matters, such as the scheme, the key
+-- already contains it.
 for name in pairs(set_of [[
     content-length x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme
     x-request-id x-scheme
 ]]) do
     CLASSES[name] = ORDINARY
 end
--- A trusted proxy may identify the user or the URL in its headers, so those headers are part of the key. Headers that match these
--- patterns are the exception, because they only carry the client IP.
+-- A trusted proxy may identify the user or the URL in its headers, so those headers get the class FORWARDED. Headers that match these
+-- patterns, such as X-Real-IP and X-Forwarded-For, stay ORDINARY, because they only carry the client IP.
 local CLIENT_IP_PATTERNS = { "ip$", "%-ipv%d$", "%-for$", "%-for%-original$", "%-addr$", "%-address$" }
 -- A header whose name contains one of these words is treated as a credential.
 local CREDENTIAL_WORDS = {
@@ -136,8 +139,8 @@ function _M.prepare(conf, route, sha1)
     conf.has_external_auth = filters.ext_authz or forward_auth
     conf.has_password_auth = filters.auth and filters.auth.password
     conf.sha1 = sha1
-    conf.digests_by_backend = {} -- caches the results of route_digest by backend
-    local match_conditions_hash = conf.match or ""
+    conf.digests_by_backend = {} -- caches the results of route_digest
+    local match_conditions_hash = conf.match or "" -- separates rules that differ only in their conditions, such as on a header
     local backend_host_header = route.peerHost or ""
     local kind_namespace_and_name = concat(route.made_by, "\n")
     -- A change to any of these values gives the route new keys.
@@ -150,6 +153,7 @@ end
 
 --- Compute and cache the digest of the part of the key that is constant for a route and backend. The digest is shorter than that
 -- text, which saves time because nginx hashes each key three times.
+-- `backend` is a string that names the backend to which the request goes.
 local function route_digest(conf, backend)
     conf.digests_by_backend[backend] = conf.sha1(conf.route_settings .. "\n" .. backend):sub(1, DIGEST_BYTES)
     return conf.digests_by_backend[backend]
@@ -178,8 +182,9 @@ local function joined_value(name, values)
     return headers.joined(name, values) or ""
 end
 
---- Append the headers that filters have set or removed. With include_all, append all headers, each with its current and its original value.
--- `sent` and `current` hold the headers by name, as the client sent them and as the filters have left them.
+--- Append to `out` the name and current value of each header that filters have changed. `sent` has the headers as the client sent them, and
+-- `current` as the filters have left them. With include_all, append the unchanged headers too, and add the value in `sent` to each. The
+-- VOLATILE headers are always left out.
 -- @treturn table the set of the appended header names
 local function put_changes(out, sent, current, include_all)
     local added, names = {}, {}
@@ -211,7 +216,8 @@ function _M.new(pdk, crc32)
     local key, sensitive = buffer.new(), buffer.new()
     local self = {}
 
-    -- Start a new key with the scheme and host. r.append adds an nginx variable to a buffer without creating a Lua string.
+    -- Start a new key with the scheme and host, and return the key's buffer. r.append(buffer, name, max_length) adds the value of an nginx
+    -- variable to a buffer without creating a Lua string.
     local function begin_with_scheme_and_host(r)
         key:reset()
         key:put(r:scheme(), "\n")
@@ -231,8 +237,9 @@ function _M.new(pdk, crc32)
         return crc32(begin_with_scheme_and_host(r):put(target, "\n"))
     end
 
-    --- Append the user's identity, and the changes that filters have made to the headers. `sent` holds the headers as the client sent them.
-    -- external_auth is true if an external authentication server has checked the request. The client IP and all headers are then added.
+    --- Append the user's identity, and the changes that filters have made to the headers, to the buffer `sensitive`. `sent` holds the
+    -- headers as the client sent them. If an external authentication server has checked the request (external_auth), also append the client
+    -- IP and all other headers.
     -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
     local function put_user(conf, r, sent, external_auth)
         put_field(sensitive, r.identity or "") -- identifies the user whom a policy has authenticated
@@ -243,8 +250,9 @@ function _M.new(pdk, crc32)
         put_field(sensitive, password)
         put_field(sensitive, external_auth and get("remote_addr") or "")
         local current = headers.all(r)
-        -- Suppose that a filter sets "X-Tenant: a", and the client has sent the same header. put_changes() sees no difference then, but
-        -- the response still belongs to that tenant. So also append each header that a filter has recorded as written.
+        -- Suppose that a filter sets "X-Tenant: a", and the client has sent the same header. put_changes() sees no difference then, but the
+        -- response still belongs to that tenant. So also append the headers in r.cache.written, where filters list those that they have
+        -- set.
         for _, name in ipairs(r.cache.written or EMPTY) do
             put_field(sensitive, VOLATILE[name] and "" or name .. ":" .. joined_value(name, current[name]))
         end
@@ -266,8 +274,9 @@ function _M.new(pdk, crc32)
             end
             local belongs_in_key = is_key_header or class ~= ORDINARY
             if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
-                -- A request that tests a specific cluster must not share responses with normal requests. Its header is harmless only
-                -- if it selects no cluster, and if the policy does not list it in keyHeaders.
+                -- With the header Headgate-Cluster, a tester can send a request to a particular cluster. Such a request must not share
+                -- responses with normal requests. If the header selects no cluster, it is ignored, unless the policy lists it in
+                -- keyHeaders.
                 if class == UNCACHEABLE or is_key_header or pdk.builtin.selects_test_cluster() then
                     return false
                 end
@@ -284,7 +293,8 @@ function _M.new(pdk, crc32)
                 if class == CREDENTIAL and not is_key_header and not authenticated then
                     return false
                 end
-                -- Of the classes above ALWAYS_IN_KEY, only FORWARDED, CREDENTIAL and COOKIE get here. All three are sensitive.
+                -- FORWARDED, CREDENTIAL and COOKIE headers, which are the classes above ALWAYS_IN_KEY that get here, go into the HMAC. The
+                -- others go into the key in plain text.
                 local out = class > ALWAYS_IN_KEY and sensitive or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
@@ -294,13 +304,15 @@ function _M.new(pdk, crc32)
         return not (has_range and has_condition)
     end
 
-    --- Report whether the query allows caching. A signed URL never does. A query with a credential, such as an access token, does only
-    -- if the user is authenticated, because the key is then specific to that user.
+    --- Report whether the query string allows caching. query.kind() tells three kinds apart:
+    --   - A plain query allows it.
+    --   - A signed URL never does.
+    --   - A query with a credential, such as an access token, does only for an authenticated user, whose key nobody else shares.
     local function allows_query(conf, sent, authenticated)
         -- So far, the key is the URL and a line feed. query.kind takes a pointer to the URL and its length.
         local kind = query.kind(key:ref(), #key - 1)
         if kind ~= query.CREDENTIAL then
-            return kind == query.PLAIN -- the only other kind is a signed URL
+            return kind == query.PLAIN
         end
         if authenticated then
             return true
@@ -309,7 +321,8 @@ function _M.new(pdk, crc32)
     end
 
     --- Append everything besides the URL that the response may depend on.
-    -- @tparam table|nil sent the headers as the client sent them, if conf.filters_may_change_request is set
+    -- @tparam table|false|nil sent the headers as the client sent them. The caller passes them only if conf.filters_may_change_request is
+    -- set.
     -- @return[1] a hash of the key so far, which identifies this variant of the URL
     -- @return[2] "" if the key depends only on the URL and the route
     -- @return[3] nil if the request must bypass the cache
@@ -325,8 +338,8 @@ function _M.new(pdk, crc32)
         local length_without_variant = #key
         local already_in_key = EMPTY -- the headers that put_user has already added
         sensitive:reset()
-        -- r.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front.
-        -- Behind a trusted proxy, the host and port that the backend is told may come from that proxy's headers.
+        -- Despite its name, r.listener is a scheme: "http", "https", or "forwarded" if a trusted proxy may be in front. In the last case,
+        -- the host and port that the gateway reports to the backend may come from that proxy's headers, so they go into the key.
         if r.listener == "forwarded" then
             put_field(key, get("headgate_best_host") or "")
             put_field(key, get("headgate_port") or "")
@@ -335,6 +348,7 @@ function _M.new(pdk, crc32)
         if r.listener ~= "http" then
             r.append(sensitive, "ssl_client_fingerprint", ANY_LENGTH)
         end
+        -- The key so far has the client's URL. If that may have been rewritten, also add the URL that the backend gets.
         if conf.may_rewrite_url then
             put_field(key, get("uri"))
             put_field(key, get("args") or "")
@@ -342,7 +356,7 @@ function _M.new(pdk, crc32)
             put_field(key, match(get("hg_pool"), "/.*") or "")
         end
         if sent then -- the route has filters that may change the request or identify the user
-            if r.unnamed then -- the user is authenticated but has no subject, so the key cannot tell this user from others
+            if r.unnamed then -- the user is authenticated, but has no name or subject claim by which the key could tell users apart
                 return nil
             end
             already_in_key = put_user(conf, r, sent, external_auth)
@@ -360,7 +374,8 @@ function _M.new(pdk, crc32)
         return #key > length_without_variant and crc32(key) or ""
     end
 
-    --- @tparam number|nil generation a number that changes whenever the URL is invalidated
+    --- End the key with the URL's generation, and return the key.
+    -- @tparam number|nil generation a number that changes whenever the URL is invalidated, so that its old entries are not found again
     -- @return the key, as a string or a string.buffer
     function self.finish(generation)
         key:put("\n", generation or "")

@@ -4,7 +4,7 @@
 -- A `scope` is a block of that program, such as a location or an `if`. program.paths is the block that holds the directives for the
 -- Ingress's own paths. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the block that it ended up in.
 local match_client_ip = require("headgate.filter.snippet.variables").match_client_ip
-local original_headers = require "headgate.filter.snippet.claims" -- gives access to request headers that the proxy has removed
+local original_headers = require "headgate.filter.snippet.claims" -- lets a rule read the request headers that the proxy has removed
 local rate = require "headgate.pdk.rate"
 
 local concat, max, min = table.concat, math.max, math.min
@@ -36,7 +36,7 @@ function _M.reject_if_denied(r, list)
     end
 end
 
---- The filter's `access` hook, which checks the client IP against all allow/deny lists that apply.
+--- The filter's `access` hook, which checks the client IP against all allow/deny lists that apply. Returns true if it has sent a 403.
 function _M.check(conf, r)
     -- First check the lists of the location and `if` blocks that the request has entered.
     for _, list in ipairs(r.snippet.pending_access_lists) do
@@ -44,6 +44,7 @@ function _M.check(conf, r)
             return true
         end
     end
+    -- Then check the list for the Ingress's own paths. A list in limit_except takes precedence over the ordinary list, paths.access.
     local paths = conf.program.paths
     local auth = r.route.steps.auth -- the settings of the route's authentication filter, or nil
     local list = _M.list_for_method(r, paths) or paths.access
@@ -69,15 +70,15 @@ function _M.limits(pdk)
         trackers[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
-    --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it,
-    -- because its value is empty, or because another rule has already counted the request in the same zone.
+    --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it. That is
+    -- so if the value to count by is empty, or if the rule's zone is in seen_zones, the set of zones that earlier rules have handled.
     local function counter_key(r, limit, seen_zones)
         if seen_zones[limit.zone] then
             return false
         end
         local value = limit.key(r) or "" -- the value to count by, such as the client IP
-        -- A rule may count by $http_x_api_key although the proxy has removed that header. r.snippet.original then has the value that the
-        -- client sent, so evaluate the key again with that value.
+        -- A rule may count by a header that the proxy has removed, such as $http_x_api_key. r.snippet.original then holds a second set of
+        -- variables, with the values that the client sent. original_headers.call runs limit.key(r) again, with that set in effect.
         if value == "" and r.snippet.original then
             value = original_headers.call(r, limit.key)
         end
@@ -93,11 +94,11 @@ function _M.limits(pdk)
 
     --- Count a request against a limit_req rule. For example, "rate=30r/m burst=10 delay=4" arrives here as
     -- { requests = 30, seconds = 60, burst = 10, undelayed = 4 }. Of a burst, 4 extra requests pass at once, and the next 6 are delayed
-    -- by 2, 4, 6 seconds and so on. We cap the burst, so that no request is delayed by more than MAX_DELAY_SECONDS.
+    -- by 2, 4, 6 seconds and so on. We cap the burst at max_burst, so that no request is delayed by more than MAX_DELAY_SECONDS.
     -- @treturn number|nil the seconds to delay the request; nil if it exceeds the limit
     local function count_against_rate(r, key, limit)
         local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
-        -- Create the rule's leaky bucket and its store on first use, and keep them in the rule.
+        -- Create the parameters of the rule's leaky bucket on first use, and look up the shared memory (store) that holds the counters.
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
         limit.store = limit.store or pdk.store("rates", r.route.made_by[NAMESPACE])
@@ -131,6 +132,8 @@ function _M.limits(pdk)
         -- limit_conn: each rule allows limit.requests requests in flight at the same time.
         for _, limit in ipairs(scope.inFlight or EMPTY) do
             local key = counter_key(r, limit, seen_zones)
+            -- Every rule takes the next tracker, even if it does not count the request. log_hook calls leave() on all trackers that were
+            -- taken.
             state.trackers_in_use = (state.trackers_in_use or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[NAMESPACE])
             local admitted = not key or trackers[state.trackers_in_use]:enter(limit.store, key, limit.requests)
@@ -142,10 +145,12 @@ function _M.limits(pdk)
 
     local function limit_hook(conf, r)
         local scope = r.snippet.scope
-        -- A location's own limits apply in addition to those of program.paths. A block without limits inherits those of program.paths, so
-        -- if `scope` has none, there are none at all. A dry run by `headgate explain` (r.explaining) is never counted.
+        -- Testing `scope` alone is enough, because scopes.lua has copied the limits of the enclosing block into each block that has none of
+        -- its own. A dry run by `headgate explain` (r.explaining) is never counted.
         local has_limits = scope.rates or scope.inFlight
         if has_limits and not r.explaining then
+            -- A location's own limits apply in addition to those of program.paths. If `scope` is program.paths or has a copy of its limits,
+            -- seen_zones keeps them from counting the request twice.
             local seen_zones = {}
             return enforce_limits(r, scope, seen_zones) or enforce_limits(r, conf.program.paths, seen_zones)
         end

@@ -2,9 +2,9 @@
 -- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 --
--- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. In both, the field `snippet`
--- is the interpreter's state, and route.steps holds the settings of the route's filters. The settings of the snippet filter are
--- route.steps.rules.
+-- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. One request can have several
+-- alternative paths, and so several dry runs. In both objects, the field `snippet` is the state of the snippet's interpreter, and
+-- route.steps holds the settings of the route's filters, by name. The snippet filter's name is "rules".
 local access = require "headgate.filter.snippet.access"
 local original_headers = require "headgate.filter.snippet.claims" -- shows a snippet the request headers that the proxy has removed
 local text = require "headgate.pdk.text"
@@ -25,9 +25,10 @@ local function mark_refused(trial)
     return true
 end
 
---- Make conditions on the path ignore letter case and a trailing slash, as some backends do. A condition gets only a string, and does
--- not know which variable it came from. So we recognize the path by its value, and compare all other strings exactly.
--- @tparam table is_path the set of the values of $uri and $request_uri, such as "/Admin/" and "/Admin/?x=1"
+--- Make the snippet's conditions on the path ignore letter case and a trailing slash, as some backends do. Conditions on other values, such
+-- as headers, must stay exact. But the functions below receive only a string, and do not know which variable it came from. So they treat a
+-- string as the path if it equals $uri or $request_uri.
+-- @tparam table is_path the set of those two values, such as "/Admin/" and "/Admin/?x=1"
 local function match_paths_loosely(trial, is_path)
     -- Wrap the request's regex engine: match a path case-insensitively, and then again with its trailing slash added or removed.
     local re = trial.re
@@ -72,8 +73,9 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
-    -- The limits come from two blocks of the snippet: the block, such as a location, in which the request has ended up, and the block for
-    -- the Ingress's own paths. `rates` lists a block's limit_req directives, and `inFlight` its limit_conn directives.
+    -- The limits come from two blocks (scopes) of the snippet. r.snippet.scope is the block in which the request has ended up, such as a
+    -- location. program.paths holds the directives that apply to the Ingress's own paths. `rates` lists a block's limit_req directives, and
+    -- `inFlight` its limit_conn directives.
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
             for _, limit in ipairs(list) do
@@ -86,8 +88,9 @@ end
 
 --- Report whether the real request evades a rewrite or a limit that applied in one of its dry runs. For example, a client asks for
 -- /login;x. A limit_req that counts only /login misses that request, but it would have counted the alternative path /login.
+-- _M.refuses has recorded the results of the dry runs in real.alternative_is_rewritten and real.alternative_zones.
 local function evades(real)
-    local real_was_rewritten = real.snippet and real.snippet.is_internal_request
+    local real_was_rewritten = real.snippet and real.snippet.is_internal_request -- nginx calls a rewritten request "internal"
     if real.alternative_is_rewritten and not real_was_rewritten then
         return true
     end
@@ -110,21 +113,22 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     local path_before_run = trial.path
     replace_methods(trial)
     -- Give the trial the real request's context.
-    trial.carried = real.carried -- if a rewrite on another route has led here, the interpreter's state from that route
+    trial.carried = real.carried -- set if a snippet on another route has rewritten the request to this route; that snippet's state
     trial.removed = real.removed -- forged headers that the proxy has removed
     trial.withheld = real.withheld -- credentials that the proxy has removed
+    -- Note whether the client has sent a TLS certificate. That counts only if the route has the filter that asks for one. nginx reports
+    -- "NONE" if no certificate was sent.
     local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
-    -- Note whether the client has sent a TLS certificate. nginx reports "NONE" if it has not.
     trial.client_certificate = asks_for_certificate and (trial.get("ssl_client_verify") or "NONE") ~= "NONE"
 
     -- Start with a fresh interpreter state.
     trial.snippet = {
         scope = conf.program.paths, -- the current block; at first, the block for the Ingress's own paths
         values = {}, -- the variables
-        pending_access_lists = {},
+        pending_access_lists = {}, -- the allow/deny lists that the run collects for access.check
         copied = 0, -- the total size of the variables that were read, which is limited
         requested_path = trial.path,
-        is_internal_request = real.carried ~= nil, -- nginx's term for a request that has been rewritten
+        is_internal_request = real.carried ~= nil,
     }
     local carried_values = real.carried and real.carried.values
     for name, value in pairs(carried_values or EMPTY) do
@@ -133,8 +137,9 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
     local stopped = run_program(conf, trial) or access.check(conf, trial) -- access.check applies the snippet's allow and deny lists
 
-    -- The dry run may have met a limit or a rewrite. Neither is a refusal, and they matter only if the real request does not meet them too.
-    -- So record them on the real request. After all dry runs, our caller (route/protection/ambiguity.lua) calls real:evades() to compare.
+    -- The dry run may have passed through a limit or a rewrite. Neither is a refusal. They matter only if the real request escapes them,
+    -- and that is not known yet, because the snippet has not run for it. So record them on the real request, together with the method
+    -- evades(), which route/protection/ambiguity.lua calls after the filters.
     if not stopped then
         real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(trial)) do

@@ -4,8 +4,10 @@
 -- the exact path /login and the prefixes /api and / looks like this:
 --   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
 --
--- A rule says which requests match, and its route says what happens to them. The daemon pushes the rules of a large host in pages, so
--- that a worker decodes only the pages that have changed.
+-- A rule says which requests match, and its route says what happens to them.
+--
+-- The daemon splits the rules of a large host into pages, which it pushes as separate objects. The host's JSON then only lists the hashes
+-- of its pages. After a change, a worker decodes the pages with new hashes, and takes the others from its previous version of the host.
 --
 -- The building functions take the table `deps`:
 --   build_ingress_host  builds the host of an Ingress
@@ -30,16 +32,17 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- This value of host.paths tells router:match() that the host belongs to a Gateway API listener.
+-- router:match() tells a Gateway API host from an Ingress host by host.paths.rules. So every Gateway API host gets this value as its
+-- `paths`.
 local GATEWAY_PATHS = { rules = true }
--- The fields of a host that build_indexes() sets. They refer to rules by position.
+-- The fields of a host that build_indexes() sets, and that reuse_indexes() copies. "The first rule" means its position in the host's array.
 local INDEXES = {
     "exact", "prefix", -- the first rule for each path
     "lengths", -- the lengths of the prefixes, the longest first
     "root", -- the first rule for the prefix "/"
     "same_path", -- the further rules for a path
     "regex", "regex_index", -- the regex rules, and an index that speeds up their search
-    "placeholders", -- the rules that stand for invalid rules, and reject their requests
+    "placeholders", -- the placeholders; each replaces an invalid rule, and rejects the requests that the rule may have meant
     "page_starts", -- the first rule of each page
 }
 local HOST_FIELDS = 16 -- the number of named fields to preallocate
@@ -52,11 +55,11 @@ local function copy(route)
     return other
 end
 
---- Let ordinary requests skip a route's nginx location, if only requests with a large body need it.
+--- Save most requests of a route an internal redirect, by letting them stay in nginx's "location /".
 --
--- route.profile names the location with the route's nginx settings, and getting there costs an internal redirect. The daemon sets
--- route.inline if that location differs from "location /" only in how it handles large bodies. This function then returns the route
--- without a profile, so that its requests stay in "location /". for_large_body restores the profile when a large body arrives.
+-- Normally, a request is redirected to the nginx location that has its route's settings. route.profile names that location. If it differs
+-- from "location /" only in how it handles bodies, the daemon sets route.inline to the largest body size that "location /" can serve. This
+-- function hides the profile of such a route in route.large_profile. When a larger body arrives, backend.lua calls for_large_body.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
@@ -66,7 +69,7 @@ local function hide_body_profile(route)
     return route
 end
 
---- Return the route to use for a request with a large body: a cached copy whose profile is set again.
+--- Return the route to use for a body of more than route.inline bytes: a cached copy that has the hidden profile again.
 function _M.for_large_body(route)
     if not route.large_body_route then
         local large_body_route = copy(route)
@@ -79,7 +82,7 @@ end
 --- Return a copy of the route that also describes its rule, for `headgate explain`.
 local function with_rule(route, host, rule)
     route = copy(route)
-    route.inline = nil
+    route.inline = nil -- a route for explain has not passed through hide_body_profile, so for_large_body must not be called for it
     route.rule = {
         host = host.id, type = rule.type, path = rule.path, when = conditions.describe(rule),
     }
@@ -93,7 +96,7 @@ local function build_rule(rule, variants, namespace)
     }
     built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
     built.meets_conditions = conditions.compile(rule) -- tests the method, headers and query; nil without such conditions
-    if rule.yields then -- the JSON's name for the paths below this rule that a policy delegates to other namespaces
+    if rule.yields then -- the JSON's name for the paths below this rule that a policy has handed over to other namespaces
         built.delegated_paths = rule.yields
     end
     if rule.type == "regex" then
@@ -130,6 +133,7 @@ local function build_page(deps, host, decoded)
             matched_identity.mark(route, rule) -- notes whether the rule matches on an identity header, which clients could forge
             variants[k] = for_explain and with_rule(route, host, rule) or route
         end
+        -- The rule's namespace is that of the Kubernetes object that defines its routes, such as an HTTPRoute.
         local first_route = decoded.routes[rule.to[1]]
         local namespace = first_route.source[2] -- a source is { kind, namespace, name, ... }
         page[i] = build_rule(rule, variants, namespace)
@@ -172,7 +176,8 @@ local function index_page(host, page)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
-            -- The index needs to know how much literal text the regex starts with, and whether "|" may join it with other regexes.
+            -- Add the entry that regexes.index() expects. It has the length of the literal text with which the regex starts, and says
+            -- whether the regex may be joined with others by "|".
             local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
             append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
         elseif rule.type ~= "prefix" then
@@ -181,7 +186,8 @@ local function index_page(host, page)
             add_to_index(host, host, "root", position) -- the host itself is the index here, so this sets host.root
         else
             add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
-            -- The rules are sorted by precedence, so prefixes of equal length follow each other. Do not repeat their length.
+            -- Record each length once. The rules are sorted by precedence, so prefixes of equal length follow each other, and it is enough
+            -- to compare with the last entry.
             local lengths = ensure_table(host, "lengths")
             if lengths[#lengths] ~= #rule.path then
                 lengths[#lengths + 1] = #rule.path
@@ -196,7 +202,7 @@ end
 
 local function build_indexes(host, pages)
     for _, page in ipairs(pages) do
-        if host.pages then -- only a large host has pages; reuse_indexes() needs to know where each starts
+        if host.pages then -- nil for a small host, which is built as one page; reuse_indexes() needs the page starts of a large host
             append(host, "page_starts", #host + 1)
         end
         index_page(host, page)
@@ -205,7 +211,8 @@ local function build_indexes(host, pages)
     host.regex_index = regexes.index(host.regex)
 end
 
--- Report whether two pages would give the same indexes. A page with a regex rule always counts as changed.
+-- Report whether two pages have the same paths in the same order, and so give the same indexes. A page with a regex rule always counts as
+-- changed.
 local function same_paths(a, b)
     for i, rule in ipairs(a) do
         local other = b[i] or NONE
@@ -217,8 +224,8 @@ local function same_paths(a, b)
     return #a == #b
 end
 
---- Reuse the indexes of the previous version if no path has moved, as after most changes. For a large host, rebuilding them
--- takes milliseconds. Returns false if they must be rebuilt.
+--- Fill a large host with its rules, and give it the indexes of its previous version, because rebuilding them takes milliseconds. That
+-- works if every path is still at the same position, as after most changes. Otherwise, do nothing and return false.
 local function reuse_indexes(host, previous)
     local pages = host.pages
     local previous_pages = previous and previous.pages
@@ -226,6 +233,7 @@ local function reuse_indexes(host, previous)
         return false
     end
     for i, page in ipairs(pages) do
+        -- An unchanged page is the very same table as before, because build_pages has reused it.
         if page ~= previous_pages[i] and not same_paths(page, previous_pages[i]) then
             return false
         end
@@ -251,7 +259,7 @@ local function build_pages(deps, host, hashes, previous_pages)
     local json_by_position = {}
     for i, hash in ipairs(hashes) do
         if not previous_pages[hash] then
-            json_by_position[i] = deps.dict:get("body/" .. hash) or error("a page is missing", 0)
+            json_by_position[i] = deps.dict:get("body/" .. hash) or error("a page is missing", 0) -- the dict stores objects by their hash
         end
     end
     local pages = new_table(#hashes, #hashes)
@@ -268,6 +276,8 @@ local function build_pages(deps, host, hashes, previous_pages)
     return pages
 end
 
+--- Build the host of an Ingress. deps.build_ingress_host does the main work. This wrapper first fills in the access checks that the daemon
+-- has pushed separately, and afterwards notes the host's Ingress class.
 local function build_ingress_host(deps, decoded, id, previous)
     for _, pushed in ipairs(decoded.routes or NONE) do
         stored_checks.resolve(deps, pushed)
@@ -286,7 +296,8 @@ end
 local function build_gateway_host(deps, decoded, id, previous)
     local name, listener = match(id, "^([^/]*)/(.*)$") -- the ID is "<hostname>/<listener>"
     local page_hashes = decoded.pages -- nil for a small host, whose JSON is itself the only page
-    -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
+    -- Preallocate a large host with as many rules as its previous version had. That number rarely changes, and the table would otherwise be
+    -- resized a dozen times.
     local host = page_hashes and previous and new_table(#previous, HOST_FIELDS) or {}
     host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
     if page_hashes then
@@ -297,8 +308,8 @@ local function build_gateway_host(deps, decoded, id, previous)
     else
         build_indexes(host, { build_page(deps, host, decoded) })
     end
-    -- On most hosts, the first rule is for "/" and takes every request. Store its route in host.single_route, which saves each request
-    -- two table lookups.
+    -- On most hosts, the first rule is for "/" and takes every request. Store its route in host.single_route, which router:match() returns
+    -- without a search. That saves each request two table lookups.
     local first_rule = host[1]
     if host.root == 1 and not first_rule.meets_conditions and not first_rule.delegated_paths then
         host.single_route = first_rule.route
@@ -317,6 +328,7 @@ function _M.builder(deps)
     end)
 end
 
+-- Return the set of the metrics labels that a host uses: its own label, and those of its routes.
 local function labels_of(host)
     local labels = { [label(host.name)] = true }
     for _, rule in ipairs(host) do
@@ -327,22 +339,26 @@ local function labels_of(host)
     return labels
 end
 
---- Return a function(hostname, label) that reports whether any listener still has a route with that metrics label.
--- Labels contain the hostname without the listener, so that all listeners count in one series.
+--- Return a function(hostname, label) that reports whether a Gateway API route still uses a metrics label. The metrics of unused labels are
+-- dropped.
+--
+-- A label is the string under which the metrics of a route are stored. It contains the hostname but not the listener. So the function must
+-- search the host with that name on every listener.
 -- @tparam table deps
 --   state      the pushed configuration
 --   hosts      the collection of pushed hosts
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
     return function(name, wanted_label)
-        -- A label has one line each for host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
-        local has_four_lines = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
-        if has_four_lines then
-            return false -- the label belongs to an Ingress
+        -- A label has one line each for the hostname, the object, the Service and the port, as in "shop.test\nshop/web\nweb\n80". Objects
+        -- other than Ingresses add their kind as a fifth line. In the host's own label, the object's line is empty.
+        local is_ingress_label = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
+        if is_ingress_label then
+            return false -- the label belongs to an Ingress, and this function looks only for Gateway API routes
         end
         local stamp = deps.state:stamp() -- the version of the configuration
         for id in pairs(deps.listeners:covering(name, stamp)) do -- the IDs of the listeners whose hostname covers the name
-            local host = deps.hosts:peek(name .. "/" .. id, stamp)
+            local host = deps.hosts:peek(name .. "/" .. id, stamp) -- a host's ID is "<hostname>/<listener>"
             if host then
                 host.labels = host.labels or labels_of(host)
                 if host.labels[wanted_label] then

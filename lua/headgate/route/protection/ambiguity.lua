@@ -4,12 +4,14 @@
 -- a "reading". We route every reading, and reject the request if one of them needs an access check that the request's own route lacks.
 -- The examine_* functions return the reason for rejecting, or a false value. See docs/design/path-normalization.md.
 --
--- checks.of(route) is the set of a route's access checks, such as a login or an IP allow-list. Most checks have the same result for every
--- path, so it is enough to compare two such sets. Deny rules depend on the path, so we evaluate them again for each reading. There are two
--- kinds of deny rules: the rules of an nginx snippet, and a route's deny prefixes (route.closings), which are paths that the route must not
--- serve because another rule protects them.
+-- There are two kinds of access checks:
+--   - Most, such as a login or an IP allow-list, give the same result for every path. checks.of(route) is the set of these checks. A
+--     request must pass the checks of its own route anyway, so it is enough that their set includes the set of the reading's route.
+--   - Deny rules depend on the path, so we evaluate them again for each reading. They are the rules of an nginx snippet, and a route's
+--     deny prefixes (route.closings), which are paths that the route must not serve because another rule protects them.
 --
--- `r` is the request. A host has rules, and a rule has one route, or several weighted ones (rule.variants) if it splits traffic.
+-- `r` is the request, and r.route is the route that it has really matched. A host has routing rules. Such a rule has one route, or several
+-- weighted ones (rule.variants) if it splits traffic.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -29,7 +31,8 @@ local UNLISTED_PATH = "/" .. UNUSED_BYTE
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
---- Return the distinct non-empty sets of checks that the routes of a host have, as table keys. The result is cached in host.check_sets.
+--- Collect checks.of(route) for all routes of a host. The result has each distinct, non-empty set of checks as a key. It is NONE if no
+-- route has a check, and is cached in host.check_sets.
 local function get_check_sets(host)
     if not host.check_sets then
         local sets = {}
@@ -57,7 +60,7 @@ end
 -- Write the reason for a rejection. Unprintable bytes of the path are escaped.
 local function describe_rejection(reading, route)
     local source = route.source or route.made_by -- either field has { kind, namespace, name } of the route's Kubernetes object
-    local name = reading.name or reading.host.name
+    local name = reading.name or reading.host.name -- "" is the name of the catch-all host
     local shown_path = gsub(reading.path, "[^!-~]", escape)
     local shown_name = name == "" and "*" or name
     local is_closed = route.unavailable == true -- a closed route rejects every request
@@ -81,8 +84,8 @@ function _M.new(deps)
         if host.single_route == route and not route.closings then
             return false
         end
-        -- Shortcut: the host is known to have no checks. That is not enough for a Gateway API host, which has a `listener`, because its
-        -- requests can fall back to other hosts.
+        -- Shortcut: an earlier call has found that the host has no checks. This applies only to an Ingress host, which has no `listener`.
+        -- The requests of a Gateway API host can fall back to other hosts, which may have checks.
         if host.check_sets == NONE and not host.listener then
             return false
         end
@@ -99,14 +102,14 @@ function _M.new(deps)
         return load_failed -- the checks of a host that could not be loaded are unknown, so fail closed
     end
 
-    --- Evaluate the deny rules of a route for a reading.
-    -- @treturn table|nil the route that rejects the reading
+    --- Evaluate the deny rules of a route for a reading. `captures` holds the groups that the route's regex has captured from the reading.
+    -- @treturn table|nil if the reading is rejected, the route to blame: a stand-in for the matching deny prefix, or else `route` itself
     local function find_denying_route(r, route, reading, captures)
         local deny_prefix_route = router:closing(route, reading.path, reading) -- tests the route's deny prefixes
         if deny_prefix_route then
             return deny_prefix_route
         end
-        -- Ask the filters, with a made-up request for the reading.
+        -- Ask the route's filters for a dry run, with a made-up request that has the reading's path.
         local refused = route.steps and deps.filters.refuses({
             host = reading.host, route = route, path = reading.path, captures = captures,
             listener = r.listener, stamp = r.stamp, phase = r.phase,
@@ -115,9 +118,10 @@ function _M.new(deps)
         return refused and route
     end
 
-    --- Find a route of the rule that would reject this reading, or that needs a check which the request has not passed.
-    -- A closed route (route.unavailable) rejects every request. If the rule splits traffic, a closed route counts only if all routes of the
-    -- rule are closed.
+    --- Given the rule that a reading matches, find a route of that rule which blocks the reading. A route blocks it in three cases:
+    --   - The route needs a check that the request has not passed.
+    --   - The route's deny rules reject the reading.
+    --   - The route is closed, which means that it rejects every request, and the rule has no open route.
     local function find_blocking_route(r, rule, reading)
         local passed = checks.of(r.route)
         local closed_route
@@ -126,8 +130,8 @@ function _M.new(deps)
             local required = checks.of(route)
             if route.unavailable == true then
                 closed_route = route
-            -- Compare the checks, except for the rule that the request has really matched. The traffic split could have sent the request to
-            -- any route of that rule, so only the deny rules of those routes matter.
+            -- The checks are not compared if the reading matches the same rule as the real request. The routes of that rule may have
+            -- different checks, but the traffic split could have sent the request to any of them anyway.
             elseif rule ~= r.matched_rule and not checks.includes(passed, required) then
                 return route
             else
@@ -143,7 +147,8 @@ function _M.new(deps)
 
     --- Route one reading, and return a reason to reject the request if a matching rule would block that reading.
     -- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
-    -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
+    -- @tparam boolean is_routed_path true if this is the path by which the request was really routed. Its own route checks it anyway, so
+    --   only the app-root case and the loose rules below can block it.
     local function examine_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
         local loose_rules = NONE -- the rules that match only if letter case and a trailing slash are ignored
@@ -155,26 +160,28 @@ function _M.new(deps)
         end
         local blocking_route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
         if not blocking_route and reading.path == "/" and is_ingress_redirect(rule) then
-            -- With app-root, the gateway redirects "/" without any check. But a backend that reads /public/..;/ as "/" serves its own
-            -- start page. So this reading needs the checks of the rule that would match "/" if there were no redirect.
+            -- With app-root, the gateway redirects "/" without any check. But a backend that reads /public/..;/ as "/" serves its own start
+            -- page. So this reading needs the checks of the rule that would match "/" if there were no redirect. That is the rule for all
+            -- paths, which a lookup of UNLISTED_PATH finds.
             local fallback_rule, failed = router:rule(reading.host, UNLISTED_PATH)
             if failed then
                 return UNDECIDED
             end
             blocking_route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
-        -- Also try the loose rules.
-        reading.loose = true -- makes deny rules ignore letter case and a trailing slash too
+        -- Try the loose rules last. From here on, the flag makes deny rules ignore letter case and a trailing slash too.
+        reading.loose = true
         for _, loose_rule in ipairs(loose_rules) do
             blocking_route = blocking_route or find_blocking_route(r, loose_rule, reading)
         end
         return blocking_route and describe_rejection(reading, blocking_route)
     end
 
-    --- Examine the readings of a backend that does not decode harmless escapes such as "%20". These readings matter if the path of a
-    -- protected rule is written with such an escape, as in "/my%20files".
-    -- We ignore the rules whose path has no escape. To see why, suppose that "/my files" is public, and "/" is protected. The undecoded
-    -- reading "/my%20files" matches only "/", but that is no reason to reject an ordinary request for the public path.
+    --- Examine the readings of a backend that does not decode harmless escapes such as "%20". All other readings have them decoded.
+    --
+    -- An undecoded reading counts only if it matches a rule whose own path contains the escape, such as a protected rule for "/my%20files".
+    -- Otherwise we would reject ordinary requests. For example, suppose that "/my files" is public, and "/" is protected. Every client must
+    -- send the public path as "/my%20files", and that undecoded reading matches the protected "/".
     local function examine_undecoded_readings(r, host, target, name)
         local keep_escapes = true
         local paths = readings.of_path(target, keep_escapes) -- nil if there are too many readings
@@ -184,13 +191,14 @@ function _M.new(deps)
         for _, path in ipairs(paths) do
             if readings.has_harmless_escapes(path) then
                 local rule, err = router:rule(host, path)
-                -- To learn whether the rule's path contains the escape, replace each "%" in the reading by a byte that no rule has, and
-                -- match again. If another rule matches now, the first rule needed the escape.
+                -- To learn whether the rule's path contains the escape, destroy the escapes by replacing each "%" with a byte that no rule
+                -- has, and match again. If the result differs, the first rule has matched only because of the escape.
                 local rule_without_escapes = router:rule(host, (gsub(path, "%%", UNUSED_BYTE))) or NONE
                 if err then
                     return UNDECIDED
                 end
-                -- For an Ingress, each lookup returns a new rule table. So compare the rules by their routes, where they have one.
+                -- For an Ingress, each lookup returns a new rule table, so equal rules can be recognized only by their route. A Gateway API
+                -- rule that splits traffic has no `route`, and is compared directly.
                 local other_match = rule_without_escapes.route or rule_without_escapes
                 local rule_has_escape = rule and (rule.route or rule) ~= other_match
                 local reason = rule_has_escape and examine_reading(r, { host = host, path = path, name = name })
@@ -202,7 +210,7 @@ function _M.new(deps)
     end
 
     -- Examine every reading of a request target (the path and query) on one host.
-    -- @tparam string|nil name the hostname that the backend may see; set only if the request's hostname is unusual
+    -- @tparam string|nil name the hostname as the backend may read it; set only by examine_hostnames
     local function examine_all_readings(r, host, target, name)
         if not has_stricter_path(host, r.route) then
             return nil
@@ -211,9 +219,11 @@ function _M.new(deps)
         if not paths then
             return UNDECIDED
         end
-        r.matched_rule = r.matched_rule or router:rule(r.host, r.path)
+        r.matched_rule = r.matched_rule or router:rule(r.host, r.path) -- the rule of the real request, for find_blocking_route
         for i, path in ipairs(paths) do
-            -- The first reading is the target's own path. It is the one that the router used, unless the router has normalized it.
+            -- The first reading is the target's path with only its harmless escapes decoded. The router has used the same path (r.path),
+            -- unless nginx had to normalize it further. If `name` is set, the hostname may differ from the routed one, so no reading counts
+            -- as routed.
             local is_routed_path = i == 1 and not name and path == r.path
             local reason = examine_reading(r, { host = host, path = path, name = name }, is_routed_path)
             if reason then
@@ -229,12 +239,12 @@ function _M.new(deps)
 
     --- Examine each reading of an unusual hostname. For example, a backend may read "a@b.example" as "b.example".
     local function examine_hostnames(r, name, target)
-        local names, path_prefix = readings.of_name(name)
+        local names, path_prefix = readings.of_name(name) -- `names` lists the other readings of the hostname
         if not names then
             return "the host name is too long, and has characters that no name may have"
         end
-        -- A backend that joins Host and target into one URL reads the end of a name such as "a.example\admin" as the start of the path.
-        -- path_prefix is that end, "\admin". With the target "/x", the joined target is "/admin/x". The gsub drops the leading backslash.
+        -- Part of the hostname may even end up in the path. A backend that joins the Host "a.example\admin" and the target "/x" into one
+        -- URL reads the path as "/admin/x". path_prefix is then "\admin", and joined_target is "/admin/x". The gsub drops the backslash.
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
         local reason = joined_target and examine_all_readings(r, r.host, joined_target, name)
         for _, other in ipairs(names) do
@@ -252,14 +262,17 @@ function _M.new(deps)
         return reason
     end
 
-    --- Reject ".." in a rewritten path. For example, a rewrite turns /public/..;/x into /static/..;/x, which a backend may read as /x.
-    -- The host's rules describe paths before the rewrite, so they cannot tell whether the backend's /x is protected.
+    --- Return a reason to reject the request if a backend may find ".." in its rewritten path. For example, a rewrite turns /public/..;/x
+    -- into /static/..;/x, which a backend may read as /x. We cannot route that reading, because the host's rules describe the paths before
+    -- a rewrite. So we reject the request if any path of the host is stricter than its route.
     local function examine_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
-        -- A snippet sets is_internal_request when it has rewritten the path. scope.target is the path of its proxy_pass directive.
+        -- A snippet can change the path in two ways. After a rewrite directive, is_internal_request is set. And scope.target is the path of
+        -- a proxy_pass directive that applies to the request.
         local rewritten_by_snippet = snippet and (snippet.is_internal_request or snippet.scope.target)
-        -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
+        -- The annotation rewrite-target (route.rewrite) has not been applied yet, so compute its result here. It does not apply at all if a
+        -- snippet has made the path final (r.keeps_path). For the other kinds of rewrite, r.path is examined as it is.
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
         elseif not has_rewrite_filter and not rewritten_by_snippet then
@@ -274,9 +287,10 @@ function _M.new(deps)
     --- This is a cheap first test for the caller. If it is false, no reading of a path can bypass a check on that host.
     self.has_stricter_path = has_stricter_path
 
-    --- Report whether the host that X-Forwarded-Host names might reject a request that has passed the checks of `route` on `host`. That
-    -- matters because a backend may believe this header.
+    --- Report whether the host that X-Forwarded-Host names might reject a request that has passed the checks of `route` on `host`. A
+    -- backend may believe that header, and serve the other host's pages. So if the result is true, the caller replaces the header.
     -- @tparam string|boolean name the hostname from X-Forwarded-Host, or true if that header is malformed
+    -- @param stamp the version of the configuration
     function self.is_stricter_host(name, host, route, stamp)
         if name == true then
             return true
@@ -285,7 +299,8 @@ function _M.new(deps)
         if load_failed or reject_status then
             return load_failed or reject_status
         end
-        -- Another name of the same host matters only with deny prefixes, because they can depend on the hostname.
+        -- The name may lead to the same host, for example through a wildcard. The checks are then the same too, unless the route has deny
+        -- prefixes, which can depend on the hostname.
         local may_differ = other ~= host or route.closings
         return other and may_differ and has_stricter_path(other, route)
     end
@@ -295,14 +310,16 @@ function _M.new(deps)
     -- @treturn table r
     function self.examine(r)
         r.path = tostring(r.path)
-        -- r.carried is set if the request was routed a second time, for example to fetch an error page.
+        -- r.carried is set if a snippet has sent the request through routing a second time, and holds the snippet's state.
         if r.carried and r.carried.fetches_error_page then
             return r -- the path of an error page comes from the configuration, not from the client
         end
         local get = r.phase.get -- reads an nginx variable
         local name, target = get("host") or "", get("request_uri")
-        -- In two cases, the backend gets the normalized path instead of the client's target. One is an internal redirect. The other is a
-        -- path such as /a/../b on a Gateway API host with several routes, where request.lua has already resolved it to /b.
+        -- Examine the target that the backend will get. Usually that is the client's own, but in two cases it is the normalized path:
+        --   - nginx has redirected the request internally.
+        --   - The target has dot segments, and the host is a Gateway API host (it has a `listener`) with several routes. request.lua has
+        --     then resolved the segments, for example /a/../b to /b.
         local is_normalized = r.phase.ngx.req.is_internal()
         if not is_normalized and r.host.listener and not r.host.single_route then
             is_normalized = has_dot_segments(target, r.path)
@@ -322,12 +339,13 @@ function _M.new(deps)
     -- @treturn string|nil
     function self.rejection_reason(r)
         local reason = r.ambiguity_reason
-        -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
+        -- r.rerouted is the new path if a snippet has rewritten the path without changing the route. That path has its own readings. The
+        -- path of an error page is not examined, because it comes from the configuration.
         if not reason and r.rerouted and not r.fetches_error_page then
             reason = examine_all_readings(r, r.host, escape(r.rerouted))
         end
-        -- The snippet filter adds the method r:evades() when it examines a reading. The method is true if a rewrite or a limit
-        -- applies to that reading, but not to the real request.
+        -- A snippet may limit or rewrite a reading such as /login, but not the real path /login;x. r:evades() reports that. The method
+        -- exists only if find_denying_route has run a snippet; see filter/snippet/dry_run.lua.
         if not reason and r.evades and r:evades() then
             reason = "a backend may read the path as one that a snippet limits or rewrites"
         end

@@ -7,9 +7,9 @@
 --
 -- The balancer calls pick(ctx), as it does for any algorithm. ctx describes the current try:
 --   tried    the set of addresses that have failed this request; nil for a first try
---   cluster  if set, the only cluster that may be used
+--   cluster  if set, the only cluster that may be used, because a tester has asked for it in a request header
 --   key      the text to hash, if the upstream balances by hash
---   any      true if the balancer has found no healthy peer, and asks again with ejected peers allowed
+--   any      true if ejected peers are allowed. The balancer first asks with false, and only asks with true if that gives no peer.
 --
 -- A cluster (runtime/clusters.lua) has these fields:
 --   name, weight, size  size is the number of its peers
@@ -55,7 +55,8 @@ local function average(_, peer)
     return algorithm and algorithm:average(peer) or 0
 end
 
---- Create the chooser of an upstream: the object whose method pick() the balancer calls.
+--- Create the chooser of an upstream: the object whose method pick() the balancer calls. It lists only the clusters that are in use and
+-- have peers.
 -- @tparam table upstream its runtime must have clusters, each with its algorithms
 -- @tparam table|nil previous the chooser that this one replaces
 -- @tparam table deps
@@ -64,13 +65,13 @@ end
 function _M.new(upstream, previous, deps)
     local self = {
         runtime = upstream.runtime, clusters = {},
-        -- `reconnect` is a short connect timeout. The daemon sets it for peers that are reached through a node, above all for NodePorts.
-        -- See should_retry_healthy_peers().
+        -- upstream.reconnect is a short connect timeout, which the daemon sets only for peers that are reached through a node. So its
+        -- presence shows that the peers are NodePorts or similar, which should_retry_healthy_peers() needs to know.
         peers_are_node_ports = upstream.reconnect ~= nil,
         random = deps.random, crc32 = deps.crc32,
         last_fraction = previous and previous.last_fraction or deps.random(), -- the latest number of the GOLDEN_STEP sequence
-        -- These lists are parallel to `clusters`. A seed is the hash of the cluster's name, for index_by_hash(). search() recomputes the
-        -- ranks for each pick.
+        -- These lists are parallel to `clusters`. A seed is the hash of the cluster's name, for index_by_hash(). The ranks belong to the
+        -- current try, and search() overwrites them each time.
         weights = {}, seeds = {}, ranks = {},
     }
     for _, cluster in ipairs(upstream.runtime.clusters) do
@@ -104,7 +105,8 @@ function _M:has_failed_repeatedly(cluster, ctx)
     return ctx.tried and failed_tries(self, cluster, ctx.tried) >= MAX_FAILURES_PER_CLUSTER
 end
 
---- Return a cluster's rank for the next try; lower is better. A retry prefers clusters in which the request has not failed.
+--- Return a cluster's rank for the next try; lower is better. A first try goes to the serving clusters. For a retry, the rank is the number
+-- of this request's failed tries in the cluster, plus a penalty for an unhealthy cluster or a standby.
 local function rank_of(self, cluster, tried)
     if not tried or next(tried) == nil then -- this is the request's first try
         return cluster.serving and 0 or EXCLUDED_RANK
@@ -146,8 +148,8 @@ end
 --- Choose among the clusters of the given rank by weight, and return the cluster's index. `point` lies between 0 and the sum of their
 -- weights. With the weights 90 and 10, a point below 90 selects the first cluster, and any other point selects the second.
 local function index_by_weight(self, rank, point)
-    -- Subtract each cluster's weight in turn. The result is the cluster that takes `point` below 0. The loop runs on after that cluster,
-    -- but its condition stays false, so `found` does not change again.
+    -- Subtract each cluster's weight in turn. The result is the cluster that takes `point` below 0. After that cluster, the test "point >=
+    -- 0" fails, so `found` does not change again.
     local found
     for i = 1, #self.clusters do
         if self.ranks[i] == rank and point >= 0 then
@@ -223,16 +225,19 @@ local function pick_ready_or_backup(cluster, ctx)
     return cluster.draining_is_backup and pick_draining(cluster, ctx)
 end
 
---- Report whether the request should try its healthy peers a second time, before it resorts to ejected peers.
--- This only helps if the peers are NodePorts, because a node may forward each new connection to a different pod. Suppose that east has one
--- healthy NodePort, and west is down. The first try fails, because the node in east happens to forward it to a dead pod. Only the peers in
--- west are still untried, but a new connection to east will probably reach another pod, and is the better bet.
+--- Report whether the request should go back to a healthy peer at which it has already failed, before it resorts to ejected peers.
+--
+-- That helps only if the peers are NodePorts, because a node may forward each new connection to a different pod. Suppose that east has one
+-- healthy NodePort, and all peers in west are ejected. The first try fails, because the node in east happens to forward it to a dead pod. A
+-- second try in east will probably reach another pod, so it is a better bet than an untried peer in west.
 local function should_retry_healthy_peers(self, ctx)
+    -- ctx.any is true only after the balancer has found no healthy peer that is still untried.
     if not ctx.any or not self.peers_are_node_ports or not ctx.tried then
         return false
     end
-    -- If the route allows only one try, balancer.lua gives ctx.tried a metatable that marks all other peers as tried.
-    -- A fresh search would bypass that restriction.
+    -- A route with only one try may repeat a request after a dropped connection, but only on the same peer. balancer.lua then gives
+    -- ctx.tried a metatable that marks all other peers as tried. The fresh search in pick() ignores ctx.tried, and could choose one of
+    -- them.
     local is_limited_to_one_try = getmetatable(ctx.tried)
     return not is_limited_to_one_try
 end

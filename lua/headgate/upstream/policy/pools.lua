@@ -2,8 +2,8 @@
 -- regardless of the settings with which its certificate was verified. Different settings must therefore never use the same address
 -- in the same pool. Otherwise, for example, a route that verifies the backend could reuse a connection that nobody has verified.
 --
--- An "owner" is one combination of TLS settings and protocol. A "lease" reserves the addresses of one upstream in one pool for an
--- owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
+-- Each combination of TLS settings and protocol is called an "owner", because it owns addresses in pools. A "lease" reserves all addresses
+-- of one upstream in one pool for an owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
 --
 -- For example, two routes reach 10.0.0.1:443, and trust different CAs. The first leases that address in pool 1, so the second gets
 -- pool 2. A third route with yet another CA can share either pool, as long as its backend has other addresses.
@@ -21,20 +21,22 @@ local SWEEP_SECONDS = 10 -- the minimum time between two searches for expired le
 function _M.new(now)
     local pools = {}
     for i = 1, POOL_COUNT do
-        -- Several leases of the same owner can hold the same address, so each address has an owner and a count of leases.
+        -- An owner can hold one address through several leases, for example if two upstreams share a pod. So the leases of each address are
+        -- counted, and the address becomes free when its count is 0.
         pools[i] = { name = "headgate_https_" .. i, number = i, owner_by_address = {}, lease_count_by_address = {} }
     end
     return setmetatable({
         now = now, pools = pools,
-        leases = {}, -- the set of all leases
-        current_leases = {}, -- by owner and upstream ID
+        leases = {}, -- the set of all leases, including replaced ones that still reserve their addresses
+        current_leases = {}, -- the leases that new requests get, by owner and upstream ID
         created_leases = 0, -- how many leases were created; selects the pool that a new lease tries first, which spreads them evenly
         swept_at = now(),
     }, mt)
 end
 
---- Reserve an address for a lease.
--- @treturn boolean false if the pool may have another owner's connection to it
+--- Reserve an address for a lease. new_lease() does that for all known peers. tries.lua calls this again before each try, in case the
+-- chosen peer is not among them.
+-- @treturn boolean false if the address belongs to another owner, whose idle connection to it may be in the pool
 function _M.claim(lease, address)
     local pool = lease.pool
     -- A lease without a pool uses no keepalive, and so needs no reservation.
@@ -65,9 +67,10 @@ local function drop_lease(self, lease)
     end
 end
 
---- Drop the leases whose connections have timed out. A lease is dropped only if it was already too old at the previous sweep (swept_at).
--- Comparing with the current time would be unsafe: after the worker has stalled, a connection can be past its timeout although nginx has
--- not closed it yet.
+--- Drop the leases whose idle connections have timed out.
+--
+-- A lease's age is measured at the time of the previous sweep (swept_at), not at the current time. Suppose that the worker has just stalled
+-- for a minute. A connection can then be past its timeout, although nginx has had no chance to close it. By the next sweep, it has.
 local function sweep(self)
     for lease in pairs(self.leases) do
         local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS
@@ -91,15 +94,16 @@ local function every_peer(runtime, predicate)
     return true
 end
 
--- Create a lease in the first pool in which no other owner has any of the upstream's addresses.
+-- Create a lease in a pool in which no other owner has any of the upstream's addresses. If there is no such pool, lease.pool stays nil.
 local function new_lease(self, key, owner, runtime)
     local previous = self.current_leases[key]
     local lease = {
         key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
-        addresses = {}, active_requests = 0, name = "headgate_https_unkept", -- the pool without keepalive, unless one is found below
+        addresses = {}, active_requests = 0, name = "headgate_https_unkept", -- an upstream block without keepalive; a pool replaces it
     }
     self.created_leases = self.created_leases + 1
-    -- Prefer the pool of the previous lease, which may still have idle connections for this owner.
+    -- Choose where the search starts. Prefer the pool of the previous lease, which may still have idle connections for this owner.
+    -- Otherwise start at a different pool each time.
     local first = self.created_leases
     if previous and previous.pool then
         first = previous.pool.number
@@ -121,10 +125,10 @@ local function new_lease(self, key, owner, runtime)
     return lease
 end
 
---- Get a lease for a request. If no pool is free, the lease names a pool without keepalive.
+--- Get a lease for a request, which must later call release(). If no pool is free, the request gets no keepalive.
 -- @tparam string owner identifies the TLS settings and the protocol
 -- @tparam table runtime the upstream's state, with its id and its ready and draining endpoints
--- @treturn table a lease, whose `name` is the name of the pool
+-- @treturn table a lease, whose `name` is the nginx upstream block to which the request must be proxied
 function _M:take(owner, runtime)
     if self.now() - self.swept_at > SWEEP_SECONDS then
         sweep(self)

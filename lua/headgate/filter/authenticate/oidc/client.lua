@@ -16,13 +16,14 @@ local outage = require "headgate.filter.authenticate.oidc.outage"
 local _M = {}
 
 local EMPTY = {}
+-- A probe is a request that only tests whether the provider is up; see reachable_provider().
 local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5 -- seconds
 local PROBE_INTERVAL_WHILE_UP, PROBE_INTERVAL_WHILE_DOWN = 2, 5 -- seconds
 -- A session is refreshed at least this often, so a user whom the provider blocks soon loses access.
 local MAX_REFRESH_SECONDS = 300
--- The edge host that created a session refreshes it early, after this fraction of the refresh interval; see schedule().
+-- The proxy that has built a session refreshes it earlier than other proxies, after this fraction of the interval; see schedule().
 local EARLY_REFRESH_FRACTION = 0.75
--- If the userinfo endpoint has failed, the provider is asked again this soon.
+-- If the call to the userinfo endpoint has failed, the session's next refresh is brought forward to this many seconds.
 local USERINFO_RETRY_SECONDS = 10
 -- A session without a refresh token is "rechecked" instead: the browser is redirected to the provider and back. A shorter interval than
 -- this could redirect the browser again before its page has loaded.
@@ -119,12 +120,12 @@ local function rejects_client_credentials(response)
     return response.status == 401 or code == "invalid_client" or code == "unauthorized_client"
 end
 
---- Return after how many seconds the provider must confirm a session again, by a refresh or a recheck. `tokens` is the response of the
--- token endpoint.
+--- Return the seconds until the session's next refresh, or until its next recheck if it has no refresh token. `tokens` is the response of
+-- the token endpoint, in which expires_in is the lifetime of the access token.
 local function seconds_until_confirmation(conf, refresh_token, tokens)
     local expires_in = tonumber(tokens.expires_in)
     if not expires_in or expires_in < 1 then
-        expires_in = math.huge
+        expires_in = math.huge -- no usable lifetime is known, so only the limits below apply
     end
     if refresh_token then
         return math.min(expires_in, MAX_REFRESH_SECONDS)
@@ -144,8 +145,10 @@ function _M.new(deps)
     local self = {}
 
     --- Return the provider if it is reachable, or else nil. The headgate daemon would notice an outage only minutes later, so this function
-    -- probes the JWKS endpoint itself. Errors of the other endpoints do not mark the provider as down. The calls to those endpoints contain
-    -- input from a visitor, such as an authorization code, so a visitor could provoke the errors.
+    -- probes the provider itself, by fetching its signing keys (JWKS).
+    --
+    -- Only a failed probe marks the provider as down. A failed call to another endpoint does not, because such calls contain input from a
+    -- visitor, such as an authorization code. A visitor could otherwise provoke an error, and so block all logins.
     -- @treturn table|nil
     function self.reachable_provider(conf, r)
         local provider = providers.get(conf.provider, r)
@@ -155,8 +158,8 @@ function _M.new(deps)
         end
         local probed_key = "oidc probed " .. conf.provider
         local down_key = "oidc down " .. conf.provider
-        -- probed_key exists during a probe, and then until the next probe is due. dict:add fails while the key exists. So only one
-        -- request probes, and all others read the last result from down_key.
+        -- The dict entry probed_key acts as a lock, because dict:add fails while it exists. The request that adds it runs the probe, and
+        -- then keeps the entry until the next probe is due. All other requests just read the last result from down_key.
         if dict:add(probed_key, true, PROBE_TIMEOUT) then
             local response, err = providers.call(provider.jwks, r,
                 { method = "GET", timeout = PROBE_TIMEOUT })
@@ -192,7 +195,7 @@ function _M.new(deps)
         return response, err
     end
 
-    --- Exchange a code or a refresh token.
+    --- Exchange an authorization code or a refresh token for new tokens. `fields` is the form to send, as for encode_form().
     -- @treturn[1] table the response of the token endpoint
     -- @treturn[2] nil
     -- @treturn[2] table a failure
@@ -221,8 +224,8 @@ function _M.new(deps)
     --- Schedule the next refresh of a session, and return the session.
     --
     -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. To keep two proxies from
-    -- using the token at the same time, this proxy refreshes first. With seconds = 300, it refreshes after 225 s (session.due), and other
-    -- proxies only after 300 s (session.late).
+    -- using the token at the same time, the session has two deadlines. For example, with seconds = 300, the proxy that is named in
+    -- session.proxy refreshes it after 225 s (session.due). All other proxies wait for the full 300 s (session.late).
     function self.schedule(session, seconds)
         local now = ngx.now()
         session.proxy = deps.proxy
@@ -235,7 +238,7 @@ function _M.new(deps)
     -- @tparam table previous depends on where the tokens come from:
     --   a refresh     the old session
     --   a recheck     the old session, plus the `nonce` of the redirect
-    --   a new login   only `id`, `began` (the time of the login) and `nonce`
+    --   a new login   only `id` (the new session's ID), `began` (the time of the login) and `nonce`
     -- @return the session; or nil and a failure
     function self.build_session(conf, provider, r, tokens, previous)
         -- Verify the tokens, and collect the user's claims from them and from the userinfo endpoint.
@@ -243,7 +246,7 @@ function _M.new(deps)
         if not user then
             return nil, failure
         end
-        local refresh_token = non_empty_string(tokens.refresh_token) or previous.token
+        local refresh_token = non_empty_string(tokens.refresh_token) or previous.token -- a provider need not issue a new one
         -- The field names are part of the session cookie's format.
         local session = {
             id = previous.id,
