@@ -54,11 +54,11 @@ end
 -- @treturn function watch(has_room) starts to watch the body of the current request. Whenever the body has grown on disk, the watcher
 --   calls has_room(bytes, is_complete) with the size of the request so far, and stops the body if the result is false.
 function _M.new(deps)
-    -- The bodies that are being watched. Each is a table with these fields:
+    -- The bodies that are being watched. Each key, `ended_at`, is a C array with one integer. That integer stays 0 until nginx ends the
+    -- request; watch(), at the end of this file, arranges that. Each value is a table with these fields:
     --   request, has_room  the nginx request, and the callback that was passed to watch()
     --   bytes              the size of the request at the last poll
     --   stopped            true once has_room has returned false
-    -- The key is a pointer to a C integer, `ended_at`, which stays 0 until the request ends.
     local watched_bodies = {}
     local is_polling = false
     local ngx = deps.ngx
@@ -86,7 +86,8 @@ function _M.new(deps)
         end
     end
 
-    -- This loop sleeps instead of setting new timers, because an old worker cannot set timers after a reload.
+    -- Poll until no body is left. One timer sleeps in a loop, instead of setting a new timer for each poll. After a reload, the old worker
+    -- still has uploads to watch, but can no longer set timers.
     local function poll_bodies()
         while next(watched_bodies) do
             ngx.sleep(POLL_SECONDS)
@@ -101,6 +102,7 @@ function _M.new(deps)
         is_polling = false
     end
 
+    -- This is watch().
     return function(has_room)
         local request = deps.get_request()
         -- The body can only be watched if our C declarations of cleanup handlers and variables match the running nginx.

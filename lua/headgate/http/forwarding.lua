@@ -2,8 +2,8 @@
 -- Backends trust these headers, so clients must not be able to forge them.
 --
 -- This module removes three kinds of headers:
---   1. Headers whose name is in a configured list. nginx.conf can remove these without Lua, but only if no proxy is trusted and the
---      location does not set its own headers.
+--   1. Headers whose name is in a configured list. For most requests, nginx.conf removes these, and Lua can skip them. Lua must remove
+--      them if any proxy is trusted, or if the request's nginx location sets its own headers.
 --   2. Headers that start with one of PREFIXES. nginx.conf cannot match a prefix, so these always need Lua.
 --   3. Look-alikes, such as X_Real_IP, which a CGI backend cannot tell from X-Real-IP.
 -- _M.new handles the first two kinds, and _M.clear_lookalikes handles the third kind.
@@ -14,7 +14,7 @@ local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
 local _M = {}
 
--- Every prefix must begin with "x-" or "ss", because may_have_prefix relies on that.
+-- Every prefix must begin with "x" or have "s" as its second letter, because may_have_prefix relies on that.
 local PREFIXES = {
     "x-forwarded-", "x-auth-request-", "x-webauth-", "x-authentik-", "x-pomerium-claim-",
     "x-remote-extra-", "ssl-client-", "x-ssl-client-", "x-amzn-mtls-",
@@ -34,7 +34,8 @@ local function may_have_prefix(key)
     if key.len <= SHORTEST_PREFIX then
         return false
     end
-    -- To recognize "ssl-", test the second letter, because the common headers "sec-fetch-*" also start with "s".
+    -- The first test covers "x-...". The second covers "ssl-..." by its second letter, because its first letter would also match the common
+    -- headers "sec-fetch-*".
     return key.data[0] == LETTER_X or key.data[1] == LETTER_S
 end
 
@@ -53,23 +54,25 @@ local function normalize_name(name)
 end
 _M.dashed = normalize_name -- the name under which other modules call it
 
---- Build a predicate for reserved headers, which are the headers that backends trust.
+--- Build a predicate for reserved headers, which are the headers that backends trust. They are the names below, the configured names, and
+-- all names with one of PREFIXES.
 -- @tparam table names the configured header names, in lower case
--- @treturn function is_reserved(normalized_name, sent_name). sent_name is the name as the client has written it, and is optional. For
--- example, is_reserved("x-real-ip", "x_real_ip") is true.
+-- @treturn function is_reserved(normalized_name, sent_name). For example, is_reserved("x-real-ip", "x_real_ip") is true, so x_real_ip
+--   is a look-alike of a reserved header. sent_name, the client's spelling in lower case, is optional.
 function _M.reserved(names)
     local reserved_names = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
         ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
         ["content-length"] = true, ["transfer-encoding"] = true,
     }
-    local listed = {}
+    local listed = {} -- the configured names in their exact spelling, whereas reserved_names has them normalized
     for _, name in ipairs(names) do
         reserved_names[normalize_name(name)] = true
         listed[name] = true
     end
     return function(normalized_name, sent_name)
-        -- If the configured name is "api_key", then api_key is the real header. It must not be removed as a look-alike of api-key.
+        -- A configured name may itself contain "_". If it is "api_key", then a header api_key is the real header, although it looks like a
+        -- variant of api-key. Return false, so that clear_lookalikes keeps it.
         if listed[sent_name] then
             return false
         end
@@ -105,11 +108,10 @@ end
 --   list    returns the request headers as a C array, and their number; see header_list.lua
 --   trusts  true if any trusted proxy is configured
 -- @treturn function remove(prefixes_only, r)
---   prefixes_only  true if nginx.conf removes the listed names, which implies that no proxy is trusted
+--   prefixes_only  true to skip the configured names, because nginx.conf removes them. That implies that no proxy is trusted.
 --   r              the request object that receives the removed values, or nil
--- The result of remove() is not about the removal. It is a by-product of visiting every header. True means that the request has none of the
--- headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host, so nginx need not search for them. False means that the request may
--- have one of them.
+-- remove() visits every header anyway, so it also answers an unrelated question for its caller. It returns true if the request certainly
+-- has none of the headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host. nginx then need not search for them.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
@@ -122,7 +124,7 @@ function _M.new(deps)
     return function(prefixes_only, r)
         -- Keep all headers if the request comes from a trusted proxy.
         if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
-            return false -- the headers have not been inspected
+            return false -- the headers have not been visited, so the request may have any of the four
         end
         local headers, n = list_headers()
         local no_special_headers = true -- none of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host so far

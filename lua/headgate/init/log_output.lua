@@ -1,9 +1,8 @@
---- Keeps workers from blocking on their logs. nginx writes logs synchronously, so a stalled journal
--- or a pipe that nobody reads would freeze a worker with all of its clients. Here nginx writes to
--- in-memory queues instead (error_log.lua). Timers forward the lines to the real log. If its reader is too slow,
--- lines are dropped and counted.
+--- Keeps workers from blocking on their logs. nginx writes logs synchronously, so a stalled journal or a pipe that nobody reads would
+-- freeze a worker with all of its clients. This module therefore makes nginx write to a queue, which is a file in memory. A timer forwards
+-- the lines from the queue to the real log. If the reader of that log is too slow, lines are dropped and counted.
 --
--- A queue is a file in memory. queue:drain() passes the file's new lines to the queue's `write` function.
+-- error_log.lua implements the queues, for access logs too. queue:drain() passes the file's new lines to the queue's `write` function.
 local descriptors = require "headgate.ffi.descriptors"
 local queues = require "headgate.init.error_log"
 
@@ -20,7 +19,7 @@ local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 
 --- Create the function that writes the lines of a queue to the real log.
 -- @tparam table deps
---   write: function(text), a non-blocking write; returns the number of bytes written, or nil after an error
+--   write: function(text), a non-blocking write; returns the number of bytes written, 0 if the pipe is full, or nil after an error
 --   sleep: function(seconds)
 --   count_dropped: function(lines), counts lost lines
 -- @treturn function function(text, backlog_bytes), which takes complete lines and the number of bytes that are still queued
@@ -63,15 +62,18 @@ end
 --   1. descriptors.divert(5) duplicates the pipe, say as descriptor 20, and makes descriptor 5 refer to a new queue file.
 --   2. nginx keeps writing to descriptor 5, which now never blocks. A timer copies the lines from the queue to descriptor 20.
 --   3. The timer ends when the worker exits, or when nginx reopens its logs and thereby closes descriptor 5.
--- @tparam table skipped_fds the set of file descriptors that must not get another queue. These are the duplicates (20 in the example),
---   and the logs whose timer is scheduled but has not yet run.
+-- @tparam table skipped_fds the set of file descriptors that are log pipes, but must not get a queue. It has two kinds of members:
+--   - a log whose timer is scheduled but has not yet run (5 in the example), which would otherwise get two queues
+--   - the duplicate of a diverted log (20 in the example), which is where the timer writes
 local function divert_log_pipes(deps, skipped_fds)
     local ngx = deps.ngx
 
     -- The timer for one log. Its first argument is nginx's `premature` flag.
     local function forward_log(_, log_fd)
         local pipe_fd, queue_fd = descriptors.divert(log_fd)
-        skipped_fds[log_fd] = nil -- The timer has started. nginx may later reuse this number for a reopened log, which needs a new queue.
+        -- From here on, log_fd is the queue file and no longer a pipe, so it need not be skipped. If nginx later reuses this number for
+        -- a reopened log, that log must get a new queue.
+        skipped_fds[log_fd] = nil
         if not pipe_fd then
             return
         end
@@ -88,7 +90,8 @@ local function divert_log_pipes(deps, skipped_fds)
             queue:drain()
         until ngx.worker.exiting() or not descriptors.is_diverted(log_fd)
 
-        -- Let an exiting worker write its last lines directly to the pipe.
+        -- Point log_fd at the pipe again, so that an exiting worker writes its last lines there directly. If nginx has reopened its logs,
+        -- restore() does nothing.
         descriptors.restore(log_fd, pipe_fd)
         if not ngx.worker.exiting() then
             divert_log_pipes(deps, skipped_fds) -- nginx has reopened its logs, so the new descriptors need queues
@@ -116,7 +119,8 @@ end
 --   count_dropped: function(log, lines), counts the lost lines of the log "error" or "access"
 --   later: function(delay, callback, ...), starts a timer (shared/timers.lua)
 function _M.start(deps)
-    -- The master and the other workers share the non-blocking flag of stderr, so their messages cannot block either.
+    -- The non-blocking flag belongs to the open file, which the master and all workers share. So this call protects their writes to stderr
+    -- too.
     descriptors.set_nonblocking(STDERR)
     divert_log_pipes(deps, {})
     -- All workers share the error log's queue, so only worker 0 drains it. After a reload, the new worker 0 continues at the same position.

@@ -5,9 +5,9 @@
 -- The methods use these fields of a request. `deps` is described at _M.metatable below.
 --   host, route  the host and the route that the request has matched. route.plan holds the hooks of the route's filters.
 --   get          reads an nginx variable: r.get("host") returns $host
---   stamp        identifies the configuration version for lookups
+--   stamp        the version of the pushed configuration, which lookups of pushed objects take as an argument
 --   explaining   true for the test requests of `headgate explain`
---   phase        private: the routing phase's functions that send error responses and record notes (route/guarded.lua)
+--   phase        private: the router's functions, for example to send an error response (route/guarded.lua)
 --   runner       private: runs the filters, and decides which restarts and calls they may make (route/filters.lua)
 local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -36,7 +36,8 @@ local function add_read_methods(request, deps)
     --- Return the host that the request was routed by, with its port, such as "shop.example.com:8443". X-Forwarded-Host is ignored, because
     -- access checks rely on this value.
     function request:authority()
-        -- $host has no port. $headgate_host is the Host header, with the port if the client has sent one.
+        -- $host is normalized, but has no port. $headgate_host is the Host header as the client has sent it, possibly with a port. Combine
+        -- the name from the first with the port from the second.
         local name = self.get("host") or ""
         local sent_host = self.get("headgate_host") or ""
         if name == sent_host or name == "" then
@@ -52,8 +53,10 @@ local function add_read_methods(request, deps)
 
     -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
-        -- Buffering is a setting of the nginx location. location_copy is set if this one request was moved to a copy of its location that
-        -- streams. config.streaming says whether the route's own location, which route.profile names, always streams.
+        -- Buffering is a setting of the nginx location, so the body is streamed in two cases:
+        --   - The router has sent this upload to a variant of the route's location that does not buffer, for example because the disk is
+        --     full. self.location_copy then names that variant.
+        --   - The route's own location, which route.profile names, never buffers.
         return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
@@ -63,7 +66,7 @@ local function add_read_methods(request, deps)
         return real_status(self.get, status)
     end
 
-    -- Report whether the client IP is in the named address list. Return nil if the list is missing.
+    -- Report whether the client IP is in a pushed address list, which `name` identifies. Return nil if the list is missing.
     function request:client_in(name)
         local list = deps.clients:get(name, self.stamp)
         return list and list_contains(list, self.get("binary_remote_addr"))
@@ -73,28 +76,32 @@ local function add_read_methods(request, deps)
         return deps.country(self.get("binary_remote_addr"))
     end
 
-    -- Report whether the client matches a list of addresses and countries. Return nil if that cannot be determined.
-    function request:client_among(list)
-        -- list.all matches every client, list.addresses names an address list, and list.countries is a string such as "DE FR".
-        if list.all then
+    -- Report whether the client matches a selection of addresses and countries. Return nil if that cannot be determined. Unlike the name
+    -- that client_in() takes, `selection` is a table with these optional fields:
+    --   all        true to match every client
+    --   addresses  the name of an address list
+    --   countries  a string such as "DE FR"
+    function request:client_among(selection)
+        if selection.all then
             return true
         end
-        if list.addresses ~= nil then
-            local is_in_list = self:client_in(list.addresses)
+        if selection.addresses ~= nil then
+            local is_in_list = self:client_in(selection.addresses)
             if is_in_list == nil then -- the address list is missing
                 return nil
             elseif is_in_list then
                 return is_in_list
             end
         end
-        if not list.countries then
+        if not selection.countries then
             return false
         end
         local country = self:country()
-        return country and list.countries:find(country, 1, true) ~= nil
+        return country and selection.countries:find(country, 1, true) ~= nil
     end
 
-    -- Report whether the route's IP allow-list accepts the client.
+    -- Report whether the route's own IP allow-list, route.clients, accepts the client. A route without such a list accepts everyone. Return
+    -- nil if the list is missing.
     function request:admitted()
         local name = self.route.clients
         if not name then
@@ -105,33 +112,34 @@ local function add_read_methods(request, deps)
         return list and list_contains(list, self.get("binary_remote_addr"))
     end
 
-    -- Report whether a policy's `except` list exempts this request. `check` is the configuration of one of the policy's access checks.
+    -- Report whether a policy's `except` list exempts this request. `check` is the configuration of one of the policy's access checks. It
+    -- has the policy's name in check.policy, and the list in check.except.
     function request:exempt(check)
         if not check.except then
             return false
         elseif not self.step then
-            -- self.step is the access check that is running. No check has started yet, so search the `except` list now.
+            -- self.step says how far the access checks have got. They have not started yet, so search the `except` list now.
             return exceptions.find(check, self) ~= nil
         end
         -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
         return self.exemptions ~= nil and self.exemptions[check.policy] ~= nil
     end
 
-    --- Return the client's verified claims, such as those of a JWT, for a policy. The authenticate filter stores them in the request, under
-    -- the name of its policy.
+    --- Return the client's verified claims, such as those of a JWT, for the policy check.policy. Return nil if there are none.
     function request:claims_of(check)
-        -- A policy may use the claims that another policy has verified. With claims_from = { ["shop/admins"] = "shop/login" },
-        -- the policy "shop/admins" reads self["shop/login"].
+        -- The authenticate filter stores the claims in the request, under the name of the policy that has verified them.
+        -- route.claims_from maps each policy to that name. A policy with its own `authenticate` block maps to itself. A policy without
+        -- one can map to another: with claims_from = { ["shop/admins"] = "shop/login" }, "shop/admins" gets self["shop/login"].
         local verifier_by_policy = self.route.claims_from
         return verifier_by_policy and self[verifier_by_policy[check.policy]]
     end
 
-    -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed. The result is
-    -- computed once per request.
+    -- Implements the annotation "satisfy: any": report whether the client may skip authentication because its IP address is allowed. `conf`
+    -- holds the settings of the authentication filter. The result is computed once per request.
     function request:allowed_by_address(conf)
-        -- conf.any is true for "satisfy: any". admitted() alone is not enough, because it also accepts everyone on a route without an
-        -- allow-list. So one of these must be true as well:
-        --   conf.byAddress        the route's allow-list is meant to replace authentication
+        -- conf.any is true for "satisfy: any". The client must pass the route's allow-list, as admitted() reports. But admitted() is also
+        -- true on a route without an allow-list, where nobody may skip authentication. So one of these must be true as well:
+        --   conf.byAddress        the route has an allow-list that is meant to replace authentication
         --   self.address_allowed  an `allow` rule in the route's nginx snippet has matched the client
         if conf.any and self.may_skip_authentication == nil then
             local address_may_suffice = conf.byAddress or self.address_allowed
@@ -152,8 +160,9 @@ local function add_read_methods(request, deps)
         return nil
     end
 
-    -- Return the route and the regex captures for another path on the same host. Return nothing if no route matches, or if
-    -- router:closing() says that requests for this path must be rejected.
+    -- Return the route and the regex captures for another path on the same host. Return nothing if no route matches, or if the path is
+    -- closed. router:closing() reports the latter: the path belongs to another rule that protects it, so the matching route must not serve
+    -- it.
     function request:find_route(path)
         local route, captures = deps.router:match(self.host, path)
         if route and not deps.router:closing(route, path) then
@@ -173,7 +182,8 @@ local function add_read_methods(request, deps)
         local routes = {}
         local hosts = self:hosts()
         for _, host in ipairs(hosts) do
-            local filter_paths = host["own " .. filter] -- route/own_paths.lua indexes them under keys such as "own authenticate"
+            -- route/own_paths.lua records these paths in the host, under a key such as "own authenticate".
+            local filter_paths = host["own " .. filter]
             if filter_paths then
                 table.move(filter_paths.routes, 1, #filter_paths.routes, #routes + 1, routes) -- append them to routes
             end
@@ -231,7 +241,8 @@ local function add_modify_methods(request, deps)
         forwarded_host.pin(self, deps.router, ngx.var)
     end
 
-    -- Reserve disk space for the request body. Report whether there is enough.
+    -- Reserve disk space for a request body of `length` bytes. Report whether there is enough. If disk space is not tracked, there always
+    -- is.
     function request:reserve_body(length)
         local route = self.route
         return not deps.bodies
@@ -249,13 +260,13 @@ local function add_modify_methods(request, deps)
     --- Call change(), which edits response headers, after the header hooks of all filters, so that no filter can undo it.
     -- In two cases no header hook will run, and change() is called at once:
     --   - The route has no plan, because a filter responds to this path itself, as for the callback of a login.
-    --   - plan.early is set, which means that all filters of the route finish their work in the routing phase.
+    --   - plan.early is set: the route's filters run while the request is routed, a fast path that skips the hooks for the response.
     function request:after_filters(change)
         local plan = self.route.plan
         if not plan or plan.early then
             return change()
         end
-        self.last_changes = self.last_changes or {}
+        self.last_changes = self.last_changes or {} -- route/filters.lua calls these functions after the header hooks
         table.insert(self.last_changes, change)
     end
 
@@ -326,7 +337,8 @@ local function add_response_methods(request, deps)
         return true
     end
 
-    -- Run the filters' error hooks. Return true if one of them has a page for the status.
+    -- Run the filters' error hooks. Return true if one of them has a page for the status. The hooks find the status in self.status, and the
+    -- reason for the logs in self.reason.
     function request:error_page(status)
         local hook = self.route.plan.error
         self.status = status
@@ -341,8 +353,9 @@ local function add_response_methods(request, deps)
         return self.runner.divert(self, destination)
     end
 
-    --- Decide whether a filter may send an HTTP request of its own (`call`), and record the result in it. pdk.call sends only permitted
-    -- calls, so that a filter cannot carry the client's request past access control. The purpose is one of:
+    --- Decide whether a filter may send an HTTP request of its own, which the table `call` describes. The result is stored in
+    -- call.permitted, and pdk.call sends only permitted calls. So a filter cannot carry the client's request past access control. The
+    -- purpose is one of:
     --   "check"        a question to an authentication server
     --   "copy"         a mirrored copy of the client's request; only this needs a destination, as for divert()
     --   "own_request"  a request that the filter makes for itself, for example to an identity provider

@@ -1,12 +1,12 @@
 --- Runs the access checks of a route, such as rate limits, IP allow-lists and authentication.
 --
--- Each check has an owner, which is the place where it was configured. The owners run in this order: headgate.yaml, the Gateway,
--- the ListenerSet, the route. All checks of one owner finish before the checks of the next owner begin.
+-- Checks can be configured at four levels, which run in this order: headgate.yaml, the Gateway, the ListenerSet, the route. All checks of
+-- one level finish before those of the next level begin. The code calls a level an "owner", and numbers the owners from 1 to 4.
 --
 -- The checks are grouped into a linked list of steps, for example:
 --   the Gateway's rate limits -> the Gateway's login -> the route's IP allow-list -> PASSED
--- r.step records how far the request r has come, so that exit.lua can verify that the request has reached PASSED before it is forwarded. A
--- check rejects a request with r:answer(status, reason for the logs), and returns true if it has responded.
+-- r.step is the step that the request `r` has reached. exit.lua verifies that it is PASSED before the request is forwarded. A check rejects
+-- a request with r:answer(status, reason for the logs), and returns true if it has responded.
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
@@ -14,7 +14,11 @@ local exceptions = require "headgate.pdk.exceptions"
 -- (2) and the ListenerSet (3).
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
--- The end of every list of steps. A step has an owner, a position in the running order, a function run(r), and the next step.
+-- PASSED ends every list of steps. An ordinary step has these fields:
+--   owner     the level of its checks
+--   position  a number that grows from step to step, so that comparing two positions tells which step runs first
+--   run       function(r), which runs its checks
+--   next      the following step
 local PASSED = { owner = math.huge, position = math.huge }
 _M.PASSED = PASSED
 
@@ -32,12 +36,15 @@ end
 --- Wrap a filter's "limit" hook, so that fetching an error page does not count as a second request.
 --
 -- Suppose that the backend responds with 404, and a snippet has "error_page 404 /missing". The request then restarts with the path
--- /missing, and meets the checks again. It skips the rate limits from annotations, as it would in nginx. It skips the rate limits of a
--- policy only if it had passed them before the restart. `position` is the position of the step that contains this limit.
+-- /missing, and meets the checks again. The second time, it skips these limits:
+--   - All rate limits from annotations, as it would in nginx.
+--   - The rate limits of a policy, but only if the request had got past them before the restart.
+-- @tparam number position the position of the step that contains this limit
 local function skip_limit_for_error_page(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
         if r.fetches_error_page then
+            -- r.step_before_restart is the step that the request had reached the first time.
             local passed_before = r.step_before_restart and r.step_before_restart.position > position
             if passed_before or not filter.is_from_policy then
                 return false -- skip the limit, and let the request continue
@@ -47,7 +54,7 @@ local function skip_limit_for_error_page(filter, position)
     end
 end
 
---- Add hooks to step.run. From each filter that has the same owner as the step, take the hook with the given name, if there is one.
+--- Add hooks to step.run: the hook called `name` of each filter that has such a hook, and is configured at the step's level.
 local function add_hooks(step, filters, name)
     for _, filter in ipairs(filters) do
         local hook = filter.owner == step.owner and filter.hooks[name]
@@ -61,9 +68,9 @@ local function add_hooks(step, filters, name)
     end
 end
 
---- Make the steps of a route. Each owner has two: its limits, and then its other checks.
+--- Create the steps of a route. Each owner has up to two steps: one for its limits, and then one for its other checks.
 -- @tparam table filters the route's filters, each with owner, hooks and conf; see plan.lua
--- @tparam number|nil allow_list_owner the owner of the route's IP allow-list, if that is to be checked
+-- @tparam number|nil allow_list_owner the level at which the route's IP allow-list is checked; nil if it is not to be checked
 -- @treturn table the first step
 function _M.build(filters, allow_list_owner)
     local first = PASSED
@@ -90,11 +97,13 @@ function _M.build(filters, allow_list_owner)
     return first
 end
 
---- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
--- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
+--- Decide whether the `except` list of a policy exempts the request, and if so, record the matching exception in r.exemptions. The policy's
+-- checks look there. This function runs once, before the first check, so that all of them agree even if a filter changes the request later.
+-- r.explaining is true for a dry run by `headgate explain`.
+-- @tparam table entry has the policy's name in `policy`, and its list in `except`
 function _M.decide_exemption(entry, r)
-    -- `entry` holds a policy's name and its `except` list. lost_by_rewrite is true if only a path rewrite prevents the exemption. For
-    -- example, the list has /public, but the route rewrites /public/admin to the protected path /admin.
+    -- lost_by_rewrite is true if an exception matches the requested path, but does not apply because of a rewrite. For example,
+    -- /public/admin matches the exception /public, but the route rewrites it to the protected path /admin.
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then
         r.exemptions = r.exemptions or {}

@@ -1,8 +1,11 @@
 --- Analyzes a PCRE pattern, so that regex_time.lua can limit the time of a match. PCRE's own match limit is not enough: it counts
 -- steps, but one step may scan the whole subject, and the count restarts at each starting position.
 --
--- This module counts the pattern's repeats, and inserts callouts, at which PCRE calls back so that we can check the clock.
--- A repeat is an item with the quantifier *, + or {n,m}, such as ".*". A plain item, such as "a" or "[0-9]", has no quantifier.
+-- This module gives regex_time.lua two things:
+--   - The number of repeats, from which it estimates the cost of one step. A repeat is an item with the quantifier *, + or {n,m}, such
+--     as ".*". A plain item, such as "a" or "[0-9]", has no quantifier.
+--   - A copy of the pattern with callouts. A callout is a marker at which PCRE calls back, so that regex_time.lua can check the clock.
+--
 -- The module parses only common syntax. It gives up on recursion, Unicode properties, \Q quoting and verbs such as (*SKIP), because it
 -- would have to guess their cost or the meaning of the rest of the pattern.
 local concat, max = table.concat, math.max
@@ -15,8 +18,8 @@ local CALLOUT = "(?C)"
 -- long time too, so we insert a callout after at most this many plain items.
 local MAX_PLAIN_ITEMS = 64
 
--- The following lists hold Lua patterns that recognize pieces of PCRE syntax. If a Lua pattern has a capture, only the captured text is
--- consumed, and the rest serves as a lookahead. For example, "^(%()[^?*]" consumes a "(" that is not followed by "?" or "*".
+-- The following lists hold Lua patterns that recognize pieces of PCRE syntax. Lua has no lookahead, so some of them use a capture instead:
+-- only the captured text counts as the piece. For example, "^(%()[^?*]" yields just "(", provided that no "?" or "*" follows.
 local GROUP_OPENINGS = {
     "^%(%?[=!>]", -- lookahead or atomic: (?= (?! (?>
     "^%(%?<[=!]", -- lookbehind: (?<= (?<!
@@ -91,8 +94,8 @@ function _M.of(pattern)
     local position = 1
     local depth = 0 -- the nesting of groups
     local plain_items_left = MAX_PLAIN_ITEMS -- how many may still follow before a callout is due
-    local repeats, max_repeats = 0, 0 -- in the current top-level alternative, and the maximum over all alternatives
-    -- A "^" that is followed by a quantifier does not count as an anchor.
+    local repeats, max_repeats = 0, 0 -- the count for the current top-level alternative, and the highest count so far
+    -- A "^" with a quantifier, as in "^?", may be skipped, so it does not count as an anchor.
     local anchored = find(pattern, "^%^[^*+?{]") ~= nil
     while position <= #pattern do
         local opening = match_any(GROUP_OPENINGS, pattern, position)
@@ -111,7 +114,8 @@ function _M.of(pattern)
             repeats = repeats + 1
         end
         max_repeats = max(max_repeats, repeats)
-        -- Insert a callout at the start of each group, before each item with a quantifier, and after a long run of plain items.
+        -- Insert a callout at the start of each group, after the end of each group, before each other item that has a quantifier or is a
+        -- back reference, and after a long run of plain items.
         if opening then
             item = opening .. CALLOUT
             depth = depth + 1

@@ -4,8 +4,8 @@
 -- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
 -- Reading a shared dict takes a lock, so requests avoid it. Instead, they check the "stamp", a version number of the whole configuration.
--- While the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp's low 32 bits are published in
--- lock-free shared memory for this check.
+-- The stamp is the revision of the last push plus the number of deletes so far. While it stays the same, no pointer has changed, and the
+-- cached objects are current. For this check, the stamp's low 32 bits are published in lock-free shared memory.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -18,7 +18,8 @@ local sub = string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- A collection is the part of the cache for one kind of objects; see _M:kind().
+-- A collection is the part of the cache for one kind of objects; see _M:kind(). In the local functions below, as in the methods of
+-- `collection`, the parameter `self` is a collection.
 local collection = {}
 local collection_mt = { __index = collection }
 
@@ -52,21 +53,21 @@ end
 
 --- Create the collection that caches one kind of objects.
 -- @tparam string kind "host", "upstream", …
--- @tparam function build build(decoded, name, previous) gives the value that the worker keeps, or
---   nil, err; previous is the value that it replaces, or nil
+-- @tparam function build build(decoded, name, previous) turns the decoded JSON into the value that the worker keeps, or returns nil and
+--   an error. `previous` is the value of the object's previous version, or nil.
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- Each property of the objects has its own table, keyed by object name. A request then needs only one lookup, in `fresh_values`. One
-    -- table for each object would be more usual, but would cost two more CPU cache misses per request.
+    -- One record for each object would be more usual than the parallel tables below, which are all keyed by object name. But a request
+    -- needs only fresh_values[name], and going through a record would cost two more CPU cache misses.
     local objects = setmetatable({
         state = self,
         prefix = kind .. "/",
         build = build,
         values = {}, -- the last value that was built, or false if no version of the object was ever usable
         hashes = {}, -- the hash of the body from which that value was built
-        fresh_values = {}, -- the part of `values` that is known to be current at `stamp`
-        stamp = 0,
-        deleted_values = {}, -- the last values of deleted objects
+        fresh_values = {}, -- the entries of `values` that have been checked against their pointers since the stamp last changed
+        stamp = 0, -- the stamp for which fresh_values is valid
+        deleted_values = {}, -- the last values of deleted objects; see collection:last()
     }, collection_mt)
     self.collections[#self.collections + 1] = objects
     return objects
@@ -102,7 +103,8 @@ local function read_stamp(meta)
 end
 
 --- Read the stamp from the dict, publish it to the other workers, and return the committed revision. Call this after a commit or delete.
--- Also call it before reporting the state of all workers, because a worker may have been killed between its commit and its refresh().
+-- Also call it before reporting the state of all workers: a worker may have been killed after its commit but before its refresh(), and the
+-- new stamp would then never be published.
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
@@ -155,10 +157,10 @@ local function read_padded_body(dict, hash)
     return body
 end
 
---- Read the body that a pointer names. A push may have removed that body since the caller read the pointer. In that case, read the
--- pointer again.
--- @treturn string|nil the body
--- @treturn string|nil the hash that the pointer has now; nil if the object was deleted
+--- Read the body that a pointer names. `hash` is the value that the caller has read from the pointer. A push may have replaced the object
+-- since then, and removed that body. In that case, read the pointer again, and retry.
+-- @treturn string|nil the body; nil if the object was deleted, or if all attempts have failed
+-- @treturn string|nil the pointer's latest hash; nil if the object was deleted
 local function read_body(dict, pointer, hash)
     for _ = 1, MAX_READ_ATTEMPTS do
         local body = read_padded_body(dict, hash)
@@ -231,7 +233,7 @@ local function load(self, name, stamp)
     -- The object is new to this worker, or it has changed.
     local previous_value = self.values[name] or nil -- turns false into nil
     local body, body_hash = read_body(state.dict, pointer, hash)
-    if not body_hash then
+    if not body_hash then -- a push has just deleted it
         note_deleted(self, name)
         return nil
     end
@@ -242,8 +244,8 @@ local function load(self, name, stamp)
         err = "its body is missing"
     end
     if value == nil then
-        -- A body can refer to other data in the dict. If a push has just replaced the object, that data may be gone. The failure is
-        -- then no real error, so start again with the new version.
+        -- The build function may read further entries of the dict that belong to this version of the object. If a push has just replaced
+        -- the object, those entries may be gone. The failure is then no real error, so start again with the new version.
         local was_replaced = body and state.dict:get(pointer) ~= body_hash
         if was_replaced then
             return load(self, name, stamp)
@@ -282,9 +284,11 @@ function collection:get_if_cached(name, stamp)
     return self.stamp == stamp and self.fresh_values[name] or nil
 end
 
---- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill
--- the worker's memory with objects that no request needs. Large objects are cached anyway: the cleanup of the metrics asks for a host
--- once for each of its routes, and would otherwise decode a host with 1,000 routes 1,000 times.
+--- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill the
+-- worker's memory with objects that no request needs.
+--
+-- Large objects are an exception, and stay in the cache. For example, the job that removes outdated metrics asks for a host once for each
+-- of its routes. It would otherwise decode a host with 1,000 routes 1,000 times.
 -- @tparam string name of an object whose value is a table
 -- @tparam number stamp as for get
 -- @treturn table|nil

@@ -1,11 +1,11 @@
---- The store holds the state that filters share between workers, such as rate limit buckets, bans,
--- circuit breakers and logouts. Filters get it from pdk.store(kind, namespace).
+--- Stores hold the state that filters share between workers, such as rate limit buckets, bans, circuit breakers and logouts. There is one
+-- store for each kind of entries in each Kubernetes namespace, such as "rates/shop". A filter gets it from pdk.store(kind, namespace).
 --
--- A store is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. Here,
--- each Kubernetes namespace has a share, so a flood of requests to one tenant cannot displace the entries of another.
+-- A store is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. A store
+-- has a limit on the number of its own entries, so a flood of requests to one tenant cannot displace the entries of another.
 --
--- The values of all stores are in one shared dict. A second shared dict, the index, enforces the shares. For each store, the index has a
--- list of references to that store's entries (store_index.lua).
+-- The values of all stores are in one shared dict. A second shared dict, the index, has a list for each store, with one reference for each
+-- of its entries. The store's "account" (store_index.lua) manages that list, and computes the store's limit.
 --
 -- Values are numbers, booleans or strings of up to 20 bytes; only the kind "texts" has room for longer ones. A key must be unique across
 -- namespaces, for example by containing the name of its policy.
@@ -19,10 +19,10 @@ local _M = {}
 --- The kinds of entries. Each has its own capacity, so that a flood of wrong passwords cannot even
 -- displace the logouts of the same namespace. gateway/nginxconf sizes the dicts for the sum.
 --
--- when_full says what happens to a new entry of a namespace that has used up its share:
---   "evict": it replaces another entry of that namespace.
+-- when_full says what happens to a new entry if its store has reached its limit:
+--   "evict": it replaces another entry of that store.
 --   "refuse": it is not stored, and the filter rejects the request.
---   "reset": all entries of the namespace are dropped, and reset_at() tells the filter when.
+--   "reset": it is not stored, and all other entries of that store are dropped too. reset_at() tells the filter when that happened.
 -- has_legacy_entries: release 0.3 kept these entries in the dict headgate_limits, from which they are migrated on first use.
 -- counts_requests: the values count requests in progress, so they become obsolete when a worker dies.
 _M.KINDS = {
@@ -37,24 +37,24 @@ _M.KINDS = {
 }
 
 local ERR_FULL = "the namespace has used up its share of the store"
--- A worker adds evictable entries to the index in batches. Most buckets of rate limits have already expired when their batch is
--- processed, so they never cost any work in the index.
+-- For the kinds with when_full = "evict", a worker adds new entries to the index in batches of this size. Most buckets of rate limits have
+-- already expired when their batch is processed, so they never cost any work in the index.
 local BATCH_SIZE = 64
 -- How many references in the index are checked for expiry whenever an entry is created. It is more than one, so that the sweep keeps up
 -- with any rate of new entries.
 local SWEPT_PER_NEW_ENTRY = 3
--- The background sweep checks SWEPT_PER_SECOND references per round, spread over all stores. It repeats the round for a store in which
--- it finds many expired entries.
+-- Registry:sweep runs once a second. Its first round checks SWEPT_PER_SECOND references, spread over all stores. A store in which it finds
+-- many expired entries gets further rounds, up to MAX_SWEEP_ROUNDS in total.
 local SWEPT_PER_SECOND = 1000
 local MAX_SWEEP_ROUNDS = 10
 -- The maximum number of expired entries that are freed at once when the dict is out of memory.
 local FLUSHED_AT_ONCE = 20000
 
--- A Store holds the entries of one kind in one namespace, such as "rates/shop". The Registry opens the stores, and has the state that
--- they have in common. Their fields are described in new_store and _M.new. These are used most:
+-- A Store holds the entries of one kind in one namespace; new_store lists its fields. The Registry, further down, opens the stores and has
+-- the state that they have in common; _M.new lists its fields. These fields of a Store are used most:
 --   store.entries  the shared dict with the values of all stores
---   store.account  the store's list in the index, with these methods:
---                    usage()                returns the number of entries and the namespace's limit
+--   store.account  counts the store's entries in the index, with these methods:
+--                    usage()                returns the number of entries and the store's limit
 --                    record(key, entry_id)  adds a reference to an entry
 --                    sweep(n)               checks n references, drops those to expired entries, and returns how many it dropped
 --                    evict()                frees one place, and returns true if that deleted a live entry
@@ -69,12 +69,12 @@ local function has_room(self)
     return used < limit
 end
 
--- Add an entry to the index. If the namespace has reached its limit, evict one of its older entries first.
+-- Add an entry of a kind with when_full = "evict" to the index. If the store has reached its limit, evict another of its entries first.
 local function record_evictable(self, key, entry_id)
     local account = self.account
     local used, limit = account:usage()
-    -- If the namespace's limit is 0, it has no entry that a new one could replace. Clearing can_evict makes create() refuse further
-    -- entries.
+    -- A store of this kind can evict only while its limit is above 0. The limit drops to 0 if other namespaces have used up all capacity,
+    -- and eviction can then make no room. With can_evict = false, create() checks for room before it accepts an entry.
     self.can_evict = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
@@ -106,8 +106,8 @@ local function refuse(self)
     self.count_overflow()
     if self.kind.when_full == "reset" then
         self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
-        -- Incrementing the number of resets drops all entries of the store. Each reference in the index records the number under which its
-        -- entry was written (its "generation"), and an entry with an earlier number is obsolete.
+        -- Drop all entries of the store at once, by incrementing its number of resets. That number is the account's "generation" (see
+        -- new_store). The sweep deletes every entry that was written in an earlier generation.
         increment(self.registry.index, self.resets_key)
     end
     return false, ERR_FULL
@@ -118,7 +118,7 @@ local function create(self, key, value, seconds)
     local registry, entries = self.registry, self.entries
     -- A store that can evict always accepts the entry, and makes room later, in record_evictable. Other stores need room now.
     if not self.can_evict then
-        -- If the sweep finds an expired entry, the new entry takes its place, even if the namespace is at its limit.
+        -- If the sweep finds an expired entry, the new entry takes its place, even if the store is at its limit.
         local freed = self.account:sweep(SWEPT_PER_NEW_ENTRY)
         if freed == 0 and not has_room(self) then
             return refuse(self)
@@ -138,7 +138,8 @@ local function create(self, key, value, seconds)
     elseif not ok then
         return refuse(self)
     end
-    -- Kinds that cannot evict need an exact count, so their entries go into the index at once. Other entries join the batch.
+    -- The kinds "refuse" and "reset" depend on an exact count, so their entries go into the index at once. Entries of the other kinds join
+    -- the batch.
     if self.kind.when_full ~= "evict" then
         self.account:record(key, entry_id)
         return true
@@ -162,8 +163,9 @@ local function migrate_legacy_entry(self, key, short_key)
     end
 end
 
---- Return the key under which an entry is stored: the key itself, or its hash if it is too long. This also migrates the key's entry
--- from the dict of release 0.3. The last result is cached, because filters use the same key several times in a row.
+--- Return the key under which an entry is stored: the key itself, or its hash if it is too long. As a side effect, if the dict of release
+-- 0.3 (self.legacy_dict) still has an entry for the key, that entry is moved into this store. The last result is cached, because filters
+-- use the same key several times in a row.
 local function storage_key(self, key)
     if #key <= LONGEST_KEY and not self.legacy_dict then
         return key
@@ -171,7 +173,7 @@ local function storage_key(self, key)
     if key ~= self.last_key then
         self.last_key = key
         self.last_short_key = #key <= LONGEST_KEY and key or self.registry.hash(key)
-        if self.legacy_dict then -- the dict of release 0.3
+        if self.legacy_dict then
             migrate_legacy_entry(self, key, self.last_short_key)
         end
     end
@@ -224,7 +226,8 @@ function Store:incr(key, amount, initial, seconds)
     local created, create_err = create(self, key, initial + amount, seconds or 0)
     if created then
         return initial + amount
-    elseif create_err == "exists" then -- another worker was faster; its entry may already have expired
+    elseif create_err == "exists" then
+        -- Another worker has just created the entry, so add to it. If it has already expired again, act as if ours had been created.
         return self.entries:incr(key, amount) or initial + amount
     end
     return nil, create_err
@@ -293,14 +296,15 @@ local function new_store(registry, kind, namespace, name)
         entries = registry.entries,
         kind = kind,
         namespace = namespace,
-        can_evict = kind.when_full == "evict",
+        can_evict = kind.when_full == "evict", -- record_evictable clears this flag while the store's limit is 0
         legacy_dict = kind.has_legacy_entries and registry.legacy_dict or false,
         resets_key = resets_key,
         reset_time_key = "reset at " .. name,
         count_overflow = registry.overflow_counter(kind.name, namespace), -- increments the metric of evicted and refused entries
         account = store_index.account({
             entries = registry.entries, index = registry.index, name = name, kind = kind,
-            -- A function whose result changes when all entries become obsolete: after a worker has died, or after a reset.
+            -- The account treats all entries as obsolete when the result of this function changes. For counts of requests in progress, that
+            -- is when a worker dies. For the other kinds, it is when the store is reset.
             generation = kind.counts_requests and registry.lost_workers or resets,
         }),
     }, store_mt)
@@ -338,8 +342,8 @@ function Registry:flush()
     record_batch(self)
 end
 
---- Drop the references to expired entries. Creating an entry does that too, but a namespace whose traffic has ended creates none, and
--- would hold on to its share. One worker calls this once a second.
+--- Drop the references to expired entries. Creating an entry does that too, but a namespace whose traffic has ended creates none. Its
+-- expired entries would then keep counting, and lower the limits of the others. One worker calls this once a second.
 function Registry:sweep()
     local stores = stores_in_use(self)
     local checks_per_round = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
@@ -354,7 +358,7 @@ function Registry:sweep()
     end
 end
 
---- Report the namespace that is closest to its limit, for each kind.
+--- Report the namespace that has the most entries, for each kind.
 -- @treturn table by kind: used, limit, and namespace unless the kind has no entries
 function Registry:usage()
     local largest = {}

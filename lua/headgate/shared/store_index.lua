@@ -1,10 +1,12 @@
---- Records which namespace owns each entry of the store (store.lua), and decides whether a
--- namespace may have more. docs/design/finite-resources.md explains the design.
--- The store is the shared dict in which filters keep their runtime state, such as the buckets of rate limits.
+--- Counts how many entries each namespace has in the store, and decides whether it may have more. The store (store.lua) is the shared dict
+-- in which filters keep their runtime state. Its entries are of several kinds, such as "rates" for the buckets of rate limits.
+-- docs/design/finite-resources.md explains the design.
 --
--- An account tracks the entries of one kind in one namespace, such as "rates/shop". It is a list in a second shared dict, the index,
--- with one reference for each entry. So the length of the list is the namespace's usage. nginx does not report when an entry expires,
--- so the lists are swept: a reference is taken from the front, and goes to the back again if its entry still exists.
+-- An account does the counting for one kind in one namespace, such as "rates/shop". Each account has a list in a second shared dict, the
+-- index. The list holds one reference for each entry, so its length is the namespace's usage.
+--
+-- nginx does not report when an entry expires, so the lists must be swept. A sweep takes references from the front of a list, and appends
+-- each one again only if its entry still exists.
 local increment = require "headgate.shared.tally"
 
 local byte, char, sub = string.byte, string.char, string.sub
@@ -16,8 +18,8 @@ local mt = { __index = _M }
 --- Every new entry gets a random ID below this number. The ID is stored with the entry, and in the reference to it. Without the ID, a key
 -- that expires and is created again before the sweep would have two references that both look valid, and would be counted twice.
 _M.ENTRY_ID_RANGE = 2 ^ 24
---- With keys up to this length, nginx allocates 128 bytes for every entry and at most 64 for every
--- reference. Freed memory therefore always fits the next entry.
+--- store.lua hashes keys that are longer than this. nginx then allocates 128 bytes for every entry and at most 64 for every reference, so
+-- freed memory always fits the next entry.
 _M.LONGEST_KEY = 39
 
 -- An account may use this percentage of the capacity that the other accounts leave. For example, with a capacity of 10,000, of which
@@ -25,11 +27,11 @@ _M.LONGEST_KEY = 39
 local SHARE_PERCENT = 80
 -- Even if the others have used up the capacity, an account may have this many entries, so that a small namespace keeps working.
 local GUARANTEED_ENTRIES = 256
--- The guarantee ends when all accounts together have reached this multiple of the capacity.
+-- An account gets its guaranteed entries only as long as the total of all accounts stays within this multiple of the capacity.
 local HARD_LIMIT_FACTOR = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
--- Some entries count requests in progress. Such an entry gets this TTL once its count has dropped to zero.
+-- Some entries count requests in progress, and normally never expire. Such an entry gets this TTL once its count has dropped to zero.
 local ZERO_COUNT_SECONDS = 1
 
 --- Create an account.
@@ -41,7 +43,8 @@ local ZERO_COUNT_SECONDS = 1
 --                 name             such as "rates"
 --                 capacity         how many entries all namespaces together may have
 --                 counts_requests  true if the values count requests in progress
---   generation  function() returns a number. When the number changes, all earlier entries are obsolete.
+--   generation  function() returns a number that changes when all entries of the account become obsolete, for example the counts of
+--               requests in progress after a worker has died. Each reference records the number under which it was written.
 function _M.account(deps)
     -- Under this key, the index counts the entries of this kind in all namespaces.
     deps.total_key = "total " .. deps.kind.name
@@ -50,7 +53,7 @@ end
 
 --- Return the account's usage and its limit.
 -- @treturn number how many entries the account has, including expired ones that await the sweep
--- @treturn number how many it can reach, given what the other namespaces use now
+-- @treturn number how many it may have at most. That is its share of the remaining capacity or its guaranteed entries, whichever is more.
 function _M:usage()
     local used = self.index:llen(self.name) or 0
     local used_by_others = max(0, (self.index:get(self.total_key) or 0) - used)
@@ -97,9 +100,9 @@ local function expire_zero_count(entries, key)
 end
 
 --- Take the first reference off the list, and check its entry. There are two outcomes:
---   - The entry is live. The function returns the reference and the entry's key. The entry still counts towards the total, and the
---     caller either puts the reference back or evicts the entry.
---   - The entry is gone, or the list is empty. The function returns nil, and there is nothing left to do for the caller.
+--   - The entry is live. The function returns the reference and the entry's key. The caller must then either put the reference back,
+--     or delete the entry and decrement the total.
+--   - The entry is gone or obsolete, or the list is empty. The function has updated the total itself, and returns nil.
 local function take_live_reference(self)
     local reference = self.index:lpop(self.name)
     if not reference then
@@ -108,7 +111,8 @@ local function take_live_reference(self)
     local low, middle, high, generation = byte(reference, 1, 4)
     local key = sub(reference, 5)
     local referenced_id = low + middle * 256 + high * 65536
-    local value, current_id = self.entries:get(key) -- store.lua keeps the ID in the dict's "flags", the second result
+    -- A shared dict keeps a number, the "flags", beside each value, and get() returns it second. store.lua puts the entry's ID there.
+    local value, current_id = self.entries:get(key)
     -- The entry has expired, or its key now belongs to a newer entry.
     if current_id ~= referenced_id then
         decrement_total(self)
@@ -150,7 +154,7 @@ function _M:evict()
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
         local reference, key = take_live_reference(self)
         if not reference then
-            -- This entry was already gone, which has made room. Spare the victim.
+            -- The reference pointed to an entry that was already gone. Dropping it has made room, so nothing needs to be evicted.
             if victim then
                 put_back(self, victim)
             end
@@ -160,7 +164,7 @@ function _M:evict()
         if victim and seconds >= shortest_ttl then
             put_back(self, reference)
         else
-            -- This entry expires sooner, so it replaces the previous victim.
+            -- This is the first entry of the sample, or it expires sooner than the previous victim. It becomes the victim.
             if victim then
                 put_back(self, victim)
             end

@@ -33,7 +33,8 @@ end
 --- Report whether a subrequest for external authentication may skip this filter.
 -- Suppose that /app has an auth-url that points to /auth on this gateway, and both routes require client certificates. The gateway's
 -- subrequest to /auth has no certificate. It is still allowed if the client has passed an identical check on /app.
--- In this example, `conf` belongs to /auth and passed_conf belongs to /app.
+-- @tparam table conf this filter's settings on /auth
+-- @tparam table|nil passed_conf this filter's settings on /app. If they allow plain HTTP, the client may have shown no certificate.
 function _M.skippable(conf, passed_conf)
     if not passed_conf or passed_conf.cleartext then
         return false
@@ -44,8 +45,8 @@ end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get -- get reads an nginx variable
-    -- The CA bundles that this worker's nginx.conf uses. A key is a hostname such as "shop.example.com". If the host belongs to an
-    -- ingress class, the key has a suffix, as in "shop.example.com/@internal".
+    -- Maps each hostname to the ID of the CA bundle that this worker's nginx.conf uses for it. An Ingress class can have its own routes for
+    -- a hostname. The key then has the class as a suffix: "shop.example.com/@internal" instead of "shop.example.com".
     local ca_ids_by_host = pdk.builtin.authorities
 
     --- Return the ID of the CA bundle for a hostname and ingress class. Like nginx, try the exact name first, and then the wildcard.
@@ -113,7 +114,8 @@ function _M.new(pdk)
             return set_certificate_headers(conf, nil)
         end
         local host, sni = get("host") or "", get("ssl_server_name") or ""
-        -- Routes are updated before nginx has reloaded its CAs. Fail closed until both agree.
+        -- When a route's CA bundle changes, the new route is pushed at once, but nginx uses the new bundle only after a reload. Fail closed
+        -- until then.
         if loaded_ca_id(host, r.host.class) ~= conf.authority then
             r:note("nginx has not loaded the authorities of auth-tls-secret yet")
             return r:answer(503, "not-loaded")
@@ -122,9 +124,11 @@ function _M.new(pdk)
         if sni == "" then
             return check_result(conf, r, "NONE")
         end
-        -- The SNI must name the request's host. For a resumed TLS session, the SNI with which the session began must do so too, because the
-        -- session keeps its verification result. Newer nginx versions let a session that began with a.example resume with b.example, if the
-        -- CAs of both hosts have the same subjects, even with different keys.
+        -- The SNI must name the request's host.
+        --
+        -- A resumed TLS session needs a second test, because it keeps the verification result of its first handshake. Newer nginx versions
+        -- let a session that began with a.example resume with b.example, if the CAs of both hosts have the same subjects, even with
+        -- different keys. So the SNI with which the session began, session_name(), must name the request's host too.
         local resumed = get("ssl_session_reused") == "r" -- nginx's value for "reused"
         local names_match = is_same_host(sni, host)
         if names_match and resumed then
@@ -144,13 +148,14 @@ function _M.new(pdk)
     end
 
     return {
-        first = check_https_request, -- this hook runs before the redirect to HTTPS
-        limit = check_plain_http_request, -- this hook runs after it, so it sees only requests that were not redirected
+        first = check_https_request, -- the hook `first` runs before the gateway redirects plain HTTP to HTTPS
+        -- Rate limits use this hook too, hence its name. It runs after that redirect, so it sees only requests that were not redirected.
+        limit = check_plain_http_request,
     }
 end
 
---- Make the handler for certificates that nginx rejects before the router runs, such as expired
--- or revoked ones. It looks up the route only for its error page.
+--- Create the handler for certificates that nginx itself rejects before the router runs, such as expired or revoked ones. The handler looks
+-- up the request's route only to find its errorPage setting.
 -- @tparam function find_route function(host name, path)
 -- @treturn function
 function _M.new_rejection_handler(find_route)

@@ -6,8 +6,9 @@
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
--- A long Origin is not copied into a Lua string. It is read as a "span": a pointer and a length, with the methods find, lower and sub.
--- So each origin and each part of it below may be a string or a span, and tostring() turns either into a string.
+-- A long Origin is not copied into a Lua string, because long strings from clients can make LuaJIT very slow. It is read as a "span": a
+-- pointer and a length, with the methods find, lower and sub. So an origin, or a part of one, may be a string or a span. tostring() turns
+-- either into a string.
 local without_copy = text.in_place -- makes pdk.get return a span for a long value
 local join = text.join -- like a .. b .. c, but also for spans
 local look_up = text.look_up -- like table[key], but also for spans
@@ -35,7 +36,8 @@ local function match_origin(conf, origin)
     local lower_origin = origin:lower()
     local found = look_up(conf.allowed_origins, lower_origin)
     if not found then
-        -- Replace the first label: "https://a.example.com" becomes "https://*.example.com". `dot` is the position of the first dot.
+        -- Try a wildcard in place of the first label: "https://a.example.com" becomes "https://*.example.com". The empty capture "()"
+        -- yields `dot`, the position of the first dot.
         local scheme, dot = match(lower_origin:sub(1, MAX_STRING_BYTES), "^([%w+.-]+://)[%w-]+()%.")
         found = scheme and look_up(conf.allowed_origins, join(scheme, "*", lower_origin:sub(dot)))
     end
@@ -62,7 +64,8 @@ local function match_origin_strict(conf, origin)
     if not scheme then
         return nil
     end
-    -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". Without a port, `port` is "".
+    -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". The search for the colon starts at the last "/" of the
+    -- scheme. If there is no port, `colon` points past the end, so that `port` is "".
     local colon = lower_origin:find(":", #scheme, true) or #lower_origin + 1
     local host, port = lower_origin:sub(#scheme + 1, colon - 1), lower_origin:sub(colon)
     if not is_valid_host(host) or #port > MAX_STRING_BYTES or not find(port, "^:?%d*$") then
@@ -73,7 +76,7 @@ local function match_origin_strict(conf, origin)
     end
     -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
     local found = look_up(conf.allowed_origins, join(scheme, host, port))
-    local dot = 1 -- the position of the dot that was tried last; nil once the host has no further dot
+    local dot = 1 -- the search for the next dot starts after this position; it becomes nil in the last round, which tries the bare "*"
     while dot and not found do
         dot = host:find(".", dot + 1, true)
         local parent = dot and host:sub(dot) or ""
@@ -105,13 +108,14 @@ function _M.new(pdk)
             conf.allowed_origins[origin] = true
         end
         conf.allows_any_origin = conf.allowed_origins["*"]
-        -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials, so in that case
-        -- strict mode echoes the request's Origin instead.
+        -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials. So if the route
+        -- allows credentials, strict mode echoes the request's Origin instead.
         conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 
-    --- Return the configured methods or headers. If they are "*", echo what the preflight asks for, from the given nginx variable.
-    -- A literal "*" would not do: browsers ignore it for requests with credentials, and it never allows the header Authorization.
+    --- Return the value for Access-Control-Allow-Methods or Access-Control-Allow-Headers. `value` is the configured list. If it is "*",
+    -- echo what the preflight asks for, which the nginx variable `variable` holds. Sending a literal "*" would not do: browsers ignore it
+    -- for requests with credentials, and it never allows the header Authorization.
     local function expand_wildcard(value, variable)
         if value == "*" then
             return get(variable)

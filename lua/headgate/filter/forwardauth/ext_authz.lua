@@ -27,8 +27,8 @@ local function must(value, err)
     return value or error(err, 0)
 end
 
---- Report whether a server may make an edit. It may not change the headers in NOT_PASSED, which describe the client's connection or body,
--- nor CDN-Loop, which detects request loops.
+--- Report whether a server may make an edit. It may not change the headers that describe the client's connection or body, which are listed
+-- in http.head.NOT_PASSED. Nor may it change CDN-Loop, the header with which the gateway detects request loops.
 local function is_allowed_edit(edit)
     local lower_name = edit[NAME]:lower()
     local is_valid_name = lower_name:find("^[%w!#$%%&'*+.^_`|~-]+$")
@@ -47,7 +47,8 @@ local function validate_edits(edits, totals)
     end
 end
 
---- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
+--- Return the edits that copy the headers of a server's rejection to the client's response. The authentication method `external` of
+-- EdgePolicies uses this function. It raises an error if validate_edits rejects the headers.
 function _M.rejection_header_edits(response)
     local no_check = nil -- parsing a rejection needs no settings
     local all = http_protocol.parse_response(no_check, response).response_edits
@@ -66,21 +67,23 @@ end
 local function sanitized_headers(check, r)
     local get = r.get -- reads an nginx variable
     local all = headers.all(r)
+    -- `overrides` maps each of these header names to the value that the server gets, or to false if the header is to be removed.
     local overrides = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
-    for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
-        overrides[name] = false -- false removes the header
+    for _, name in ipairs(http.DESCRIBING) do -- names such as x-original-url and x-forwarded-method
+        overrides[name] = false
     end
-    -- On the listener "forwarded", the gateway is behind trusted proxies, and $headgate_port may come from the request's X-Forwarded-Port.
-    -- Remove that header unless its port equals $headgate_own_port, which the gateway has determined itself.
+    -- r.listener is "forwarded" if trusted proxies may be in front of the gateway. X-Forwarded-Port, whose value is $headgate_port, may
+    -- then have been taken from the request. Keep it only if it equals $headgate_own_port, the port that the gateway has determined itself.
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
-    -- The route may also edit headers, with a RequestHeaderModifier filter. check.after is the number of its edits that come before
-    -- this check. If one of them sets X-Forwarded-Host, for example, the server gets that value.
+    -- The route may also edit headers, with a RequestHeaderModifier filter. Its first check.after edits come before this check, and `all`
+    -- already reflects them. Their values come from the route and not from the client, so the overrides must not undo them. For example, if
+    -- an edit sets X-Forwarded-Host, the server gets that value.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local lower_name = edit[NAME]:lower()
-        if overrides[lower_name] ~= nil then
+        if overrides[lower_name] ~= nil then -- only the headers in `overrides` are affected
             if edit[ACTION] == "remove" then
                 overrides[lower_name] = false
             else
@@ -125,9 +128,9 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- Describe the filter's checks for the router, with one fingerprint for each server. The router compares fingerprints to tell whether two
--- routes have the same protection. If the route edits headers before a check, those edits can change the server's decision. The ID of the
--- route's edits is then part of the fingerprint.
+--- Return one fingerprint for each check. The router compares fingerprints to tell whether two routes have the same protection. Header
+-- edits that come before a check can change the server's decision. So if there are any, the fingerprint includes the ID of the route's
+-- RequestHeaderModifier.
 function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
@@ -156,15 +159,15 @@ function _M.new(pdk)
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for_server(check, r),
         })
-        -- Only a server outside the cluster could lead back to a gateway, so only such a server gets CDN-Loop.
+        -- A server outside the cluster could send the subrequest on to a gateway, and so cause a loop. Only such a server gets CDN-Loop.
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
         request.body = subrequest.body
         request.repeatable = true -- The request may be retried, even if it has a body.
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        -- Calls with HTTP/2 or verified TLS go through an internal proxy in nginx, and request.through is then set. That proxy responds
-        -- with 502 if its connection fails, and never retries a POST. So retry once here.
+        -- pdk.call cannot itself speak HTTP/2 or verify TLS certificates. It sends such calls through an internal nginx server, and
+        -- request.through is then set. That server responds with 502 if its connection fails, and never retries a POST. So retry once here.
         if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
@@ -215,10 +218,13 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        -- run_check appends the servers' response edits to this list, and hooks.header applies them. To save a table for each request,
-        -- the list also carries the two totals for validate_edits.
+        -- r.ext_authz serves two purposes, which saves a table for each request. Its two named fields are the running totals for
+        -- validate_edits. Its array part collects the servers' edits of the response: run_check appends them, and hooks.header applies
+        -- them.
         r.ext_authz = { edit_count = 0, edit_bytes = 0 }
-        r:pin_host() -- Reset X-Forwarded-Host if it names another host of this gateway, whose checks the client might not pass.
+        -- A client could pass the checks of this host, and name another host of this gateway in X-Forwarded-Host. pin_host() resets
+        -- such a header.
+        r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`
                 r:note("the authentication server " .. check.to.upstream

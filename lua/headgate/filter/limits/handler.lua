@@ -11,7 +11,14 @@
 --   policy         the EdgePolicy that defines the limit, as "namespace/name"
 --   ipv6Prefix     the number of leading bits by which IPv6 clients are told apart
 --   group          true if all gateway hosts enforce the limit together
---   counters       an ID that is part of the keys of the limit's counters
+--   counters       an ID that is unique to this limit, and keeps its counts apart from those of other limits
+--
+-- hooks.build(), near the end of this file, adds these fields to each limit:
+--   limiter          the object that counts rates or the one that counts quotas; both have take() and give_back()
+--   count_rejection  increments the metric of rejected requests
+--   claims_match     tests a client's claims against limit.claims; nil if the limit has no such conditions
+--   read_claim       returns the value of the claim that limit.by names; nil if limit.by is "address" or "sub"
+--   needs_claims     a true value if the limit selects or counts clients by their claims, and so must run after authentication
 local claims = require "headgate.pdk.claims"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
@@ -40,10 +47,10 @@ local function client_network(address, bits)
 end
 
 --- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of this
--- fallback, a client cannot avoid a limit by omitting a claim. limit.read_claim is set by hooks.build() below, if limit.by names a claim
--- other than "sub".
--- @treturn string identifies the client
--- @treturn string the kind of counter: "addresses" or "identities"
+-- fallback, a client cannot avoid a limit by omitting a claim.
+-- @treturn string the client's key
+-- @treturn string "addresses" or "identities". Quotas keep these two kinds of counts in separate files, so that an attacker with many
+--   IP addresses cannot displace the counts of authenticated clients.
 local function client_key(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
         local value = limit.read_claim and limit.read_claim(client_claims)
@@ -82,15 +89,14 @@ function _M.new(pdk)
     local rates, quotas = rate.new(pdk), quota.new(pdk)
 
     --- Count a request against limits[n], and recursively against all later limits. A rejected request must not use up any limit. For
-    -- example, if the first limit admits the request and the second rejects it, the call for the first limit gives its count back. The
-    -- fields needs_claims, claims_match, limiter and count_rejection of a limit are described at hooks.build() below.
+    -- example, if the first limit admits the request and the second rejects it, the call for the first limit gives its count back.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
     local function count_request(limits, n, r)
         local limit = limits[n]
         if not limit then
             return nil
         end
-        local client_claims = limit.needs_claims and r:claims_of(limit)
+        local client_claims = limit.needs_claims and r:claims_of(limit) -- the claims that authentication has verified, if any
         if r:exempt(limit) then -- the policy's `except` matches
             return count_request(limits, n + 1, r)
         elseif r.explaining then -- This is a dry run for `headgate explain`, which has no claims and must count nothing.
@@ -101,6 +107,7 @@ function _M.new(pdk)
         end
         local client, counter_kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
+        -- reset_seconds is the time until the limit is fully available again, or, after a rejection, until it allows the next request.
         local remaining, reset_seconds = limit.limiter.take(limit, key, counter_kind)
         if not remaining then -- the request exceeds the limit
             limit.count_rejection()
@@ -126,11 +133,7 @@ function _M.new(pdk)
 
     local hooks = {}
 
-    -- Prepare the limits of a route once, and divide them between the two hooks below. This adds the following fields to each limit:
-    --   limiter          `rates` or `quotas`, which both have take() and give_back()
-    --   count_rejection  increments the metric of rejected requests
-    --   claims_match     tests a client's claims against limit.claims, if that is set
-    --   read_claim       returns the value of the claim that limit.by names, unless that is "address" or "sub"
+    -- Prepare the limits of a route once, and divide them between the hooks `limit` and `access` below.
     function hooks.build(conf, route)
         conf.limits_before_auth, conf.limits_after_auth = {}, {}
         for _, limit in ipairs(conf.list) do

@@ -2,12 +2,13 @@
 -- interface (docs/reference/plugins.md), even if the internal object changes.
 --
 -- A plugin's hooks are access (before the request is forwarded), header and body (for the response), log, and task (in the background).
--- Plugins call their view `r`. For example, r:header("Accept") runs the function that is registered as "header" below.
--- `pdk` is the API that headgate offers to all filters.
+-- Each hook receives the view, and plugins name it `r`. For example, a plugin's call r:header("Accept") runs the function that is
+-- registered as "header" below. `pdk` is the API that headgate offers to all filters.
 --
--- Behind each view is a `state`, which belongs to one plugin in one request. state.r is the internal request. A task has no request, so it
--- gets a stand-in. state.hook is the name of the running hook, or false between hooks. state.entry is the plugin's entry in the route's
--- configuration.
+-- Behind each view is a `state`, which belongs to one plugin in one request. The functions below receive it as their first argument:
+--   state.r      the internal request, not to be confused with the plugin's `r`. A task has no request, so it gets a stand-in.
+--   state.hook   the name of the running hook, or false between hooks
+--   state.entry  the plugin's entry in the route's configuration
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -52,8 +53,8 @@ local function must(condition, why)
     end
 end
 
--- The header names that have passed validation, each with its `lowercase` form. We cache them because LuaJIT cannot compile the
--- pattern match of the validation.
+-- A cache of the header names that have passed validation, because LuaJIT cannot compile the validation's pattern match. It maps a name to
+-- a table such as { lowercase = "accept" }, to which the method set_header adds the field `reserved`.
 local known_headers, known_header_count = {}, 0
 
 --- Validate a header name, and return it in lower case.
@@ -96,7 +97,7 @@ local function deep_copy(value)
     return copy
 end
 
--- The getters for the read-only fields of a view, such as r.path.
+-- The getters for the read-only fields of a view. For example, a plugin that reads r.path gets the result of FIELDS.path.
 local FIELDS = {
     method = function() return ngx.req.get_method() end,
     scheme = function(state) return state.r:scheme() end,
@@ -116,8 +117,9 @@ function FIELDS.ctx(state)
     return state.ctx
 end
 
---- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and access checks share that
--- table, so the plugin gets a copy. state.settings.claims caches the copies, with each original table as a weak key.
+--- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and access checks share the
+-- original table, so the plugin gets a copy, which it cannot use to change their data. state.settings.claims maps each original to its
+-- copy, so that the copy is made only once.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
     local copies = state.settings.claims
@@ -127,8 +129,8 @@ function FIELDS.claims(state)
     return claims and copies[claims]
 end
 
---- Add a header that the plugin reads to the response cache's key. The plugin may authenticate the user by this header, so the response
--- may depend on it.
+--- Add a header that the plugin reads to the response cache's key. The plugin may authenticate the user by this header, so the response may
+-- depend on it. Only the hook `access` matters, because the other hooks run after the key has been computed.
 local function add_to_cache_key(state, lower_name)
     if state.hook == "access" then
         headers.add_to_key(state.r, lower_name)
@@ -157,9 +159,9 @@ local function register_request_getters(register_method)
         local lower_name = checked_name(name)
         local value, line_count = state.r:header(lower_name)
         if not value then
-            -- The header may be a credential, such as an API key, that headgate has moved from the request to r.withheld. may_disclose
-            -- decides whether this plugin may see it. For example, a Gateway's plugin may read the API key of a route, but a route's plugin
-            -- may not read the API key of the Gateway.
+            -- The header may be a credential, such as an API key, that headgate has moved from the request to state.r.withheld.
+            -- may_disclose decides whether this plugin may see it. For example, a Gateway's plugin may read the API key of a route, but a
+            -- route's plugin may not read the API key of the Gateway.
             local may_read = state.hook == "access" and state.r.withheld and credentials.may_disclose(state.r, lower_name)
             return may_read and headers.joined(lower_name, state.r.withheld[lower_name]) or nil
         end
@@ -207,11 +209,11 @@ end
 local function register_request_setters(register_method, pdk)
     register_method("set_header", "access", function(state, name, value)
         headers.set(state.r, name, checked_value(name, value, FORBIDDEN_IN_REQUEST))
-        -- Most requests are proxied straight from the router's nginx location. That location drops the headers whose names are reserved for
-        -- proxies. If the plugin sets such a header, needs_profile sends the request through the location of the route's profile.
-        -- header.reserved caches whether the name is reserved.
+        -- To save time, the gateway proxies many requests straight from nginx's "location /". That location drops the headers that are
+        -- reserved for proxies, such as X-Forwarded-User. If the plugin sets such a header, the request must go through the route's own
+        -- nginx location instead. The flag needs_profile tells route/filters.lua so.
         local header = known_headers[name] -- checked_value has just created this entry
-        if header.reserved == nil then
+        if header.reserved == nil then -- not cached yet
             header.reserved = pdk.reserved(header.lowercase) or false
         end
         if header.reserved then
@@ -225,7 +227,8 @@ local function register_request_setters(register_method, pdk)
         must(is_well_formed and not has_dot_segment,
             "the path must begin with /, and have neither control characters nor dot segments")
         state.r:set_path(path)
-        -- A plugin is trusted to choose any path. The flag keeps an exemption from a policy valid, although the path has changed.
+        -- Suppose that a policy exempts /public from its checks. route/exit.lua rejects such a request if a filter then changes its path to
+        -- a protected one. A plugin is trusted to choose any path, and this flag tells exit.lua so.
         state.r.path_set_by_plugin = true
     end)
 
@@ -240,28 +243,29 @@ local function register_request_setters(register_method, pdk)
         must(type(body) == "string", "the body is not a string")
         local old_body, err = read_body(state)
         must(old_body, err)
-        -- nginx replaces only a body that it has read, and the local read_body() does not make it read an empty body. So call
-        -- ngx.req.read_body before the first replacement.
+        -- nginx can replace only a body that it has read. The call above may not have made nginx read it, because it takes a shortcut for
+        -- an empty body. So call ngx.req.read_body before the first replacement.
         if not state.has_replaced_body then
             budget.wait(state, ngx.req.read_body)
         end
         ngx.req.set_body_data(body)
         state.body = body
         state.has_replaced_body = true
-        state.r.needs_profile = true -- like a reserved header, a new body works only in the location of the route's profile
+        state.r.needs_profile = true -- a new body, too, works only in the route's own location; see set_header above
     end)
 
     register_method("respond", "access", function(state, status, body, response_headers)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
         must(response_headers == nil or type(response_headers) == "table", "the headers are not a table")
-        -- The array part of `response` lists the header edits, and `typed` says whether they include Content-Type.
+        -- The array part of `response` lists the header edits. response.typed is true if the plugin has set a Content-Type; otherwise
+        -- handler.lua adds a default.
         local response = { status = status, body = body }
         for name, value in pairs(response_headers or {}) do
             response[#response + 1] = { "set", name, checked_value(name, value, FORBIDDEN_IN_RESPONSE) }
             response.typed = response.typed or checked_name(name) == "content-type"
         end
-        -- Leave the response for the filter to send. budget.stop() ends the plugin's hook without an error.
+        -- handler.lua sends state.answer once the hook has ended. budget.stop() ends the hook at once, without an error.
         state.answer = response
         budget.stop()
     end)
@@ -293,6 +297,7 @@ local function register_response_methods(register_method)
         ngx.status = status
     end)
 
+    -- handler.lua does not run the plugin's hook `body` for a request with this flag.
     register_method("skip_body", "header", function(state) state.skips_body = true end)
 end
 
@@ -360,8 +365,9 @@ local function register_utility_methods(register_method, pdk)
     -- Add an amount to a counter, and return its new value. Without an amount, only read it. A new counter starts at 0.
     register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
-        -- The title, such as "plugin geo of policy shop/web", separates the counters of different plugins and policies.
-        -- pdk.sign hashes a long key.
+        -- Prefix the key with the plugin's title, such as "plugin geo of policy shop/web", to keep the counters of different plugins and
+        -- policies apart. A long key is hashed with pdk.sign. The separators "#" and ":" differ, so that no short key can equal a hashed
+        -- one.
         if #key > MAX_KEY_BYTES then
             key = state.entry.title .. "#" .. pdk.sign(key)
         else
@@ -392,12 +398,13 @@ local function wrap_method(name, hooks, f)
         local state = type(view) == "table" and view[1] -- a view is { state }
         if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
-        elseif not hooks[state.hook] then -- state.hook is false if the plugin has kept the view past its hook
+        elseif not hooks[state.hook] then -- the wrong hook, or none at all, if the plugin has saved the view and uses it in another request
             error(("r:%s cannot be used in %s"):format(name,
                 state.hook and "the hook " .. state.hook or "another request"), 2)
         end
         local result, err = f(state, arg1, arg2, arg3, arg4)
-        -- Return exactly one value on success. With an extra nil, table.insert(t, r:body()) would take the body for a position.
+        -- Return exactly one value on success. An extra nil would change the meaning of a plugin's call such as table.insert(t, r:body()):
+        -- with three arguments, table.insert takes the second for a position.
         if err == nil then
             return result
         end

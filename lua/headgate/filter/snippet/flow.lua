@@ -1,13 +1,16 @@
---- The control flow of the interpreter for nginx configuration snippets (model.Program in Go). As in nginx, a request `r` passes
--- through the server's actions, the matching location blocks, and then program.paths, the block for the Ingress's own paths. After a
--- rewrite, the path is looked up again.
+--- The control flow of the interpreter for nginx configuration snippets (model.Program in Go). As in nginx, a request `r` passes through
+-- three stages. Each runs "actions", which are directives such as set, if, return and rewrite:
+--   1. program.server, the actions at the level of the server block.
+--   2. The snippet's location blocks that match the path.
+--   3. program.paths, the block that stands for the location of the Ingress rule itself.
 --
 -- For example, the server's action "rewrite ^/old/(.*) /new/$1 last" turns /old/a into /new/a. If /new/a belongs to the same route,
--- the locations run for that path. If it belongs to another route of the namespace, the request restarts there.
+-- the locations run for that path. If it belongs to another route of the namespace, the request "restarts": the router handles it anew.
 --
--- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet is the interpreter's state for the request. Every
--- rewrite sets r.snippet.needs_route_lookup, which means that the route for the new path must still be found. A function that can send a
--- response returns true if it did.
+-- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet is the interpreter's state for the request.
+-- r.snippet.scope is the block whose settings, such as the rules that change headers, later apply to the request. Every rewrite sets
+-- r.snippet.needs_route_lookup, which means that the route for the new path must still be found. A function that can send a response
+-- returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -19,11 +22,12 @@ local find, match, sub = string.find, string.match, string.sub
 local _M = {}
 
 local EMPTY = {}
--- route.made_by and route.source both name the Kubernetes object that defines a route, as { kind, namespace, name, ... }.
+-- A route names the Kubernetes object that defines it as { kind, namespace, name, ... }. On a route with filters, such as the request's own
+-- route, that list is route.made_by. Other routes may have it as route.source.
 local NAMESPACE, NAME = 2, 3
 local FOUND, BAD_REQUEST, NOT_FOUND, SERVER_ERROR = 302, 400, 404, 500
 local REDIRECTS = { [301] = true, [302] = true, [303] = true, [307] = true, [308] = true }
--- The most lookups for one request. nginx has the same limit.
+-- How often a request may run through the locations, if rewrites keep changing its path. nginx has the same limit.
 local MAX_LOOKUPS = 10
 
 local function not_found(r, why)
@@ -49,10 +53,10 @@ local function enter_scope(r, scope)
     return outcome
 end
 
---- Run all locations that match the path. nginx would run only one. But then a request could bypass a deny rule in one location by also
--- matching a location with proxy_pass. The header rules come from the first location that matches.
+--- Run all locations that match the path, the best match first. nginx would run only the best match. Here, the others run too, so that a
+-- location with proxy_pass cannot hide the deny rule of another location that matches the same path.
 -- @treturn boolean true if a response was sent
--- @treturn table|nil the scope whose header rules apply; nil if no location matches, or if one has rewritten the path
+-- @treturn table|nil the scope of the best match; nil if no location matches, or if one has rewritten the path
 local function enter_locations(conf, r)
     local state = r.snippet
     local first_scope
@@ -61,22 +65,24 @@ local function enter_locations(conf, r)
         state.groups = groups or state.groups -- the captures $1 to $9 keep their values if the regex does not match
         return groups
     end
-    for location in scopes.locations(conf, r.path, matches, r.loose) do -- r.loose: ignore case and a trailing slash
+    -- r.loose tells the search to ignore letter case and a trailing slash. Only dry runs set it; see run_program below.
+    for location in scopes.locations(conf, r.path, matches, r.loose) do
         local outcome = enter_scope(r, location)
         if outcome == true then
             return true
         elseif state.needs_route_lookup then -- the location has rewritten the path
             return false
         end
-        -- The allow/deny list of a limit_except block takes precedence over the location's own list. own_access is a list that the location
-        -- itself defines, whereas `access` below may also be inherited from the server.
+        -- Choose the location's allow/deny list. If a limit_except block applies to the request's method, its list wins. Otherwise take
+        -- own_access, the list that is written in the location itself.
         local list = access.list_for_method(r, location) or location.own_access
         if not location.proxies then
-            -- Without proxy_pass, the request ends here: with 403 if a list denies the client, even an inherited list, or else with 404.
+            -- Without proxy_pass, the request ends here: with 403 if the client is denied, or else with 404. The route's access checks will
+            -- not run, so a list that the location inherits from an outer block (location.access) must be checked now too.
             return access.reject_if_denied(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
-        first_scope = first_scope or state.scope -- the location, or an `if` block within it
+        first_scope = first_scope or state.scope -- state.scope is the location, or an `if` block within it that has matched
         if list then -- the list is checked later, with the route's access checks
             state.pending_access_lists[#state.pending_access_lists + 1] = list
         end
@@ -100,15 +106,16 @@ local function run_path(conf, r)
     end
     state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
-    -- The annotation rewrite-target (route.rewrite) acts like a final "rewrite <the route's regex> <target> break". Suppose that a rewrite
-    -- without a flag has changed the path, and the route's regex matches the new path too. That final rewrite then applies, and its "break"
-    -- keeps the request on this route.
+    -- A rewrite normally leads to a new route lookup. There is one exception, on a route with the annotation rewrite-target
+    -- (route.rewrite). That annotation acts like a last action of the block: "rewrite <the route's regex> <target> break". If the snippet's
+    -- own rewrite has no flag such as `last`, nginx would go on to that action. If the route's regex matches the new path too, the action
+    -- applies, and its `break` cancels the lookup.
     local rewritten_without_flag = state.needs_route_lookup and not outcome
     if rewritten_without_flag and r.route.rewrite then
         local still_matches = r:recapture() -- matches the route's regex against the new path, and updates the captures
         state.needs_route_lookup = not still_matches
     end
-    state.scope = location_scope or state.scope -- the header rules of a matching location win over those of program.paths
+    state.scope = location_scope or state.scope -- the settings of a matching location win over those of program.paths
     return outcome == true
 end
 
@@ -122,8 +129,9 @@ local function namespace_and_name(route)
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
 end
 
---- Hand the request back to the router, which will send it to `route`. The snippet's state is carried over only if that route belongs to
--- the same Kubernetes object as the current route.
+--- Hand the request back to the router, which will send it to `route`. If both routes belong to the same Kubernetes object, the
+-- interpreter's state is carried over, and the restarted request has it as r.carried. The caller has already checked that both are in the
+-- same namespace.
 local function restart(r, route)
     -- Reject a rewritten path that has a dot segment or a NUL byte.
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
@@ -144,13 +152,13 @@ local function find_route_in_namespace(r, path)
     end
 end
 
---- Run the program. Dry runs call this function too, with an `r` whose methods have no side effects. So the function may change the request
--- only through the methods of r.
+--- Run the program. This function also serves dry runs (dry_run.lua), which ask whether the snippet would reject another spelling of the
+-- path. Their `r` has methods without side effects, so the function may change the nginx request only through the methods of r.
 function _M.run_program(conf, r)
     local state, server = r.snippet, conf.program.server
     state.scope = server
-    -- The server's actions run only once: skip them if a rewrite has brought the request from another route (r.carried). As in nginx,
-    -- they do run again for an error page.
+    -- The server's actions run only once. Skip them if r.carried shows that they have run on another route of the same object, before a
+    -- rewrite. As in nginx, they do run again for an error page.
     if not r.carried or r.fetches_error_page then
         local outcome = actions.run(r, server)
         if outcome == true then
@@ -162,8 +170,9 @@ function _M.run_program(conf, r)
             local route, captures = find_route_in_namespace(r, r.path)
             state.needs_route_lookup = false
             if route == r.route then
-                -- The route stays the same, so the request does not pass through the router again. The new path must still be checked for
-                -- ambiguity, because a backend could read /admin;x as /admin. Setting r.rerouted asks for that check.
+                -- The route stays the same, so the request does not pass through the router again. But a backend might read the new path as
+                -- another one, such as /admin;x as /admin. Setting r.rerouted makes route/filters.lua check for that before it forwards the
+                -- request.
                 r.rerouted = r.path
                 r.captures = captures
             elseif route then
@@ -181,8 +190,9 @@ function _M.run_program(conf, r)
     return r:answer(SERVER_ERROR, "loop-detected")
 end
 
--- Serve the error page at r.path. If the page's route belongs to the same Kubernetes object, the request restarts on that route.
--- If it belongs to another object of the namespace, the request stays on this route, and only goes to the other route's backend.
+-- Serve the error page at r.path, and return true if that is possible. The page must have a route in this namespace:
+--   - If that route belongs to the same Kubernetes object, the request restarts on it.
+--   - If it belongs to another object, the request stays on the current route, and only goes to the other route's backend.
 local function fetch_error_page(r)
     local state = r.snippet
     local route = find_route_in_namespace(r, r.path)
@@ -202,9 +212,9 @@ local function fetch_error_page(r)
     local args = r.get("args") or ""
     -- Sending the request straight to the other route's backend skips all settings of that route, so the route must not need any.
     local has_checks_or_filters = route.unavailable -- despite its name, the router sets this field on every route with checks or filters
-    local needs_other_protocol = route.pool -- a route that speaks plain HTTP uses the default connection pool
+    local needs_other_protocol = route.pool -- names a special pool of backend connections; nil for plain HTTP
     local has_single_backend = route.backend
-    state.error_page_from_other_backend = false
+    state.error_page_from_other_backend = false -- if this becomes true, handler.lua gives the page the status error_page_status
     if has_checks_or_filters or needs_other_protocol or route.rewrite or not has_single_backend then
         return false
     end
@@ -217,7 +227,7 @@ local function fetch_error_page(r)
     return state.error_page_from_other_backend
 end
 
---- Apply an error_page rule, whose target is a named location, a URL or a path.
+--- Apply an error_page rule. Its target is a named location such as "@fallback", a URL, or a path.
 -- @treturn boolean|nil true if an error page is served
 function _M.serve_error_page(conf, r, rule)
     local state = r.snippet

@@ -1,9 +1,10 @@
 --- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set.
 --
 -- Each variable gets a reader, which is a function that returns its value for the request `r`. r.snippet holds the state of that request.
--- For example, the reader of $tier first looks in r.snippet.values, where `set $tier gold` would have stored a value. Next, it evaluates
--- the snippet's `map ... $tier`, if there is one. If the snippet does not define the variable at all, the reader returns the standard
--- variable of that name.
+-- For example, the reader of $tier tries these sources in order:
+--   1. r.snippet.values, where `set $tier gold` would have stored a value.
+--   2. The snippet's `map ... $tier` or `geo $tier`, if there is one.
+--   3. The standard variable of that name, but only if the snippet defines $tier nowhere.
 local template = require "headgate.pdk.template"
 local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
@@ -22,7 +23,8 @@ local NAMESPACE_INDEX, SERVICE_INDEX, PORT_INDEX = 2, 4, 5
 
 local function hex(c) return format("%02x", byte(c)) end
 
---- Run a regex, and store its named captures as variables. A regex error fails the request, because the regex may belong to a deny rule.
+--- Run a regex, and store its named captures as variables. A regex error ends the request with 500. Treating the error as "no match" would
+-- be unsafe, because the regex may belong to a deny rule.
 -- @treturn table|nil the captures
 function _M.match(r, subject, pattern)
     local groups, err = r.re.match(subject, pattern, "jo") -- use the JIT, and compile only once
@@ -31,14 +33,15 @@ function _M.match(r, subject, pattern)
     end
     for name, value in pairs(groups or EMPTY) do
         if type(name) == "string" then -- the table also has the numbered captures
-            r.snippet.values[lower(name)] = value or ""
+            r.snippet.values[lower(name)] = value or "" -- a group that took no part in the match is false
         end
     end
     return groups
 end
 
---- Return the value of the first IP range (model.AddressRule) that contains the client IP, or nil. Addresses are compared as strings:
--- "4" or "6", followed by hex digits. For example, 192.0.2.1 is "4c0000201".
+--- Return the value of the first IP range that contains the client IP, or nil. Each range (model.AddressRule) has the fields first, last
+-- and value. Addresses are written as "4" or "6", followed by hex digits, so that they can be compared as strings. For example, 192.0.2.1
+-- is "4c0000201".
 function _M.match_client_ip(r, ranges)
     local address = r.snippet.address -- computed once per request
     if not address then
@@ -69,7 +72,7 @@ local BUILT_IN = {
     pass_port = port, pass_server_port = port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
-    location_path = function(r) return r.route.steps.rules.path end, -- the path of the Ingress rule
+    location_path = function(r) return r.route.steps.rules.path end, -- the Ingress rule's path; steps.rules holds this filter's settings
     proxy_upstream_name = function(r)
         local origin = r.route.made_by
         return origin[NAMESPACE_INDEX] .. "-" .. origin[SERVICE_INDEX] .. "-" .. origin[PORT_INDEX]
@@ -111,8 +114,9 @@ local function auth_response_reader(name)
     return nil
 end
 
--- Evaluate a geo block (by client IP) or a map block (by exact key, then by regex).
--- compile_map has already turned the block's key, default and values into functions of the request.
+-- Evaluate a geo block or a map block. Only a geo block has `networks`, whose values are plain strings. A map block is searched by exact
+-- key first, and then by regex. Its key and its values are functions of the request, and so is the default of both kinds; see compile_map
+-- below.
 local function evaluate_map(r, map)
     if map.networks then
         return _M.match_client_ip(r, map.networks) or map.default(r)
@@ -156,12 +160,17 @@ end
 
 local function read_nothing() end
 
---- Compile the variable definitions of a program in place, and return the compiler for its other templates.
+--- Compile the variable definitions of a program in place, and return the compiler for its other templates. The program is the parsed
+-- snippet. It defines variables in three fields:
+--   variables  the names of the variables that it assigns, for example with `set`
+--   tables     its map and geo blocks, by the name of the variable that they define
+--   fromAuth   the templates of its auth_request_set directives, by the name of the variable that they set
 -- @treturn function compile(text, escape), which turns a template such as "${host}/a" into a function of the request
--- @treturn table the readers of the variables that come from request headers, by name. The table grows as compile() meets such
---   variables. With it, the snippet can save the values that the client sent, before another filter changes the headers.
+-- @treturn table the readers of the variables that come from request headers, such as $http_origin, by name. compile() adds to this
+--   table whenever it meets such a variable. handler.lua calls these readers to save the client's values, before another filter
+--   changes the headers.
 function _M.compiler(program)
-    local maps = program.tables or EMPTY -- the map and geo blocks, by the name of the variable that they define
+    local maps = program.tables or EMPTY
     local header_readers = {}
     -- The readers of the variables that the snippet itself defines. They are looked up during the request, and not while compiling,
     -- so a map can use the variable of another map that is compiled later.
@@ -170,7 +179,7 @@ function _M.compiler(program)
     local function new_reader(name)
         local read_standard = BUILT_IN[name] or template.reader(name)
         local is_from_header = find(name, "^http_") or find(name, "^cookie_") or name == "remote_user"
-        if is_from_header and not maps[name] then
+        if is_from_header and not maps[name] then -- a map of the same name replaces the header variable
             header_readers[name] = read_standard
         end
         return function(r)
@@ -197,7 +206,8 @@ function _M.compiler(program)
         return template.compile(text, readers, escape)
     end
 
-    -- A variable that the snippet assigns, for example with `set`, is empty until the assignment has run.
+    -- A variable that the snippet assigns is empty until the assignment has run. read_nothing keeps it from falling back to a standard
+    -- variable of the same name.
     for _, name in ipairs(program.variables or EMPTY) do
         custom_readers[name] = read_nothing
     end

@@ -28,17 +28,19 @@ function _M.new(deps)
     local ngx = deps.ngx
     local self = {}
 
-    -- Return a keyed hash in URL-safe base64. It serves both for peer names and for signatures. directory.hash() is an HMAC in base64.
+    -- Return a keyed hash in URL-safe base64. It serves both for peer names and for signatures. directory.hash() computes an HMAC in
+    -- ordinary base64.
     local function hash(settings, text)
         local url_safe = gsub(directory.hash(ngx, settings.sessionKey, text), "[+/]", URL_SAFE)
         return url_safe
     end
 
+    -- A directory (directory.lua) is a lookup table from each peer to its name and back. It gets the function that computes a name.
     local function new_directory(settings)
         return directory.new(function(address) return hash(settings, address) end)
     end
 
-    -- Return the directory, which maps each peer to its name and back. It is created once, and cached in the settings.
+    -- Return the directory for a route's settings. It is created once, and cached in the settings.
     local function directory_of(settings)
         settings.directory = settings.directory or new_directory(settings)
         return settings.directory
@@ -67,7 +69,7 @@ function _M.new(deps)
         return peer_name
     end
 
-    --- Return the peer that a token names, or nil. `runtime` is the upstream's state, with the lists of its peers.
+    --- Return the peer that a token names, or nil. `runtime` is the field upstream.runtime, which has the lists of the upstream's peers.
     function self.find_peer(settings, runtime, peer_name)
         return directory_of(settings):find(runtime, peer_name)
     end
@@ -93,6 +95,7 @@ function _M.new(deps)
 
     --- Keep a session on its backend when a rule splits traffic. A rule that sends 90% to web-v1 and 10% to web-v2 has one route for
     -- each of them. A client whose token names a pod of web-v2 must always get the second route, whatever the weights are.
+    -- @tparam table routes the routes of one rule, one for each backend
     -- @treturn table|nil the route whose backend contains the session's peer; nil if the weights should decide
     function self.find_sticky_route(routes)
         local peer_name
@@ -105,7 +108,8 @@ function _M.new(deps)
                 end
                 local upstream = deps.upstreams:get(route.backend, deps.state:stamp()) -- the stamp is the configuration's version
                 local peer = upstream and self.find_peer(settings, upstream.runtime, peer_name)
-                -- Stay with this backend if the peer can serve the session, or if it is merely at its concurrency limit (`full`).
+                -- Stay with this backend if the peer is available for its sessions. Also stay if the peer is `full`, which means that it is
+                -- at its concurrency limit: being busy is no reason to move a session to another backend.
                 if peer and (can_resume_session(peer) or peer.full) then
                     return route
                 end

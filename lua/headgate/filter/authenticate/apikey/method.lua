@@ -15,7 +15,8 @@ local DUPLICATE_HEADER = false
 local BEARER = "bearer "
 local SPACE = string.byte(" ")
 
--- The most recent digest is cached, so a route with several Secrets hashes a request's key only once.
+-- key_digest caches its last result, along with the request, header name and header value that produced it. Several configurations of a
+-- route may ask for the same digest in turn, and the key is then hashed only once.
 local last_request, last_header, last_value, last_digest
 
 --- Return the SHA-256 digest of the request's API key, or NO_KEY, or DUPLICATE_HEADER.
@@ -49,11 +50,13 @@ local function key_digest(conf, r)
 end
 
 function _M.new(pdk)
-    -- The daemon pushes the digests of a Secret's keys to nginx in shards, called pages. conf.pages lists their names. page_store:get(name,
-    -- r.stamp) returns a page that consumers.build has prepared. r.stamp is the version of the pushed configuration.
+    -- A Secret may hold many keys, so the daemon splits their digests into several "pages", and pushes each page as an object of its own.
+    -- conf.pages lists the names of the pages. page_store:get(name, r.stamp) returns a page in the form that consumers.build has given it.
+    -- r.stamp is the version of the pushed configuration.
     local page_store = pdk.setting(consumers.build)
     local hooks = {
-        -- This method adds no header and ignores the response, so the router may run it directly ("early"), which is faster.
+        -- This method adds no header and ignores the response. So the router may run it while it routes the request, which saves an
+        -- internal redirect.
         early = function() return true end,
         -- Requests with the same key get the same claims table, so the caller may cache values that it derives from that table.
         remembers = true,
@@ -63,7 +66,7 @@ function _M.new(pdk)
     local cached_count = 0
     local cached_version
 
-    -- Find and cache the claims for a digest, or return nil and a status. The keys are sharded into pages by the digest's first byte.
+    -- Find and cache the claims for a digest, or return nil and a status. The digest's first byte selects the page that may contain it.
     local function load_claims(conf, digest, r)
         local page_index = digest:byte() % #conf.pages + 1
         local page = page_store:get(conf.pages[page_index], r.stamp)
@@ -103,8 +106,8 @@ function _M.new(pdk)
         return load_claims(conf, digest, r)
     end
 
-    -- Prepare the configuration once. policy_conf.policy is the name of the EdgePolicy, and `owner` says where the policy is attached,
-    -- for example to the Gateway or to the route.
+    -- Prepare the configuration once. policy_conf.policy is the name of the EdgePolicy. `owner` is a number for the level at which the
+    -- policy is attached, such as the Gateway or the route.
     function hooks.build(conf, route, policy_conf, owner)
         -- Collect the claims that all consumers share. load_claims copies them and fills in `sub`.
         conf.shared_claims = { sub = "", iss = conf.issuer }
@@ -121,9 +124,9 @@ function _M.new(pdk)
             local claims, status = find_claims(conf, r)
             return claims or status == 503 -- while the page is not loaded, any key may be valid
         end
-        -- Declaring the header as a credential hides it from the backend. A dedicated header such as X-API-Key is always hidden. But
-        -- Authorization may carry a token that is meant for the backend, so that header is hidden only if the function `recognizes` returns
-        -- true.
+        -- Declaring the header as a credential makes the gateway hide it from the backend. A dedicated header such as X-API-Key is always
+        -- hidden. Authorization may instead carry a token that is meant for the backend, so it is hidden only if may_carry_valid_key
+        -- returns a true value.
         credentials.declare_credential(route, conf.header_name, {
             id = policy_conf.policy,
             owner = owner,
@@ -135,7 +138,8 @@ function _M.new(pdk)
     function hooks.identify(conf, r)
         local claims, status = find_claims(conf, r)
         if claims then
-            -- Hide the key again, in case an nginx configuration snippet has set the header since the request arrived.
+            -- The gateway normally hides the key before any filter runs. But an nginx configuration snippet may have set the header since
+            -- then, so make sure that it is hidden.
             credentials.withhold(r, conf.header_name)
         end
         return claims, status

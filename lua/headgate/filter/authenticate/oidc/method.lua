@@ -35,27 +35,31 @@ local OVERDUE_CACHE_TTL = 1
 -- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
 local CACHE_KEY_LENGTH = 16
 
--- Add the derived fields to a configuration. entry.policy is the policy's name. conf.key is the encryption key of the cookies, and conf.id
--- is the ID with which the name of the session cookie ends.
-local function prepare_conf(pdk, conf, entry)
-    conf.failures = pdk.store("rates", entry.policy) -- shared counters that rate-limit failed logins
-    conf.logouts = pdk.store("logouts", entry.policy) -- the shared list of sessions that were logged out
-    conf.policy = entry.policy
+-- Add the derived fields to a configuration. `policy_conf` is the `authenticate` block that contains the configuration, and its field
+-- `policy` is the policy's name. The daemon has already set these two fields:
+--   conf.key  the encryption key of the cookies, in base64url
+--   conf.id   the last part of the session cookie's name, which is "headgate-session-<id>"
+local function prepare_conf(pdk, conf, policy_conf)
+    conf.failures = pdk.store("rates", policy_conf.policy) -- shared counters that rate-limit failed logins
+    conf.logouts = pdk.store("logouts", policy_conf.policy) -- the shared list of sessions that were logged out
+    conf.policy = policy_conf.policy
     conf.secret = assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
-    conf.identity = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
-    -- The end of the cookie's name. A short string is faster to search for, and sessions.read checks the full name.
+    conf.identity = conf.key .. conf.id .. conf.policy -- equal for routes that share the same login, although each has its own `conf`
+    -- cache_key finds the session cookie by the end of its name, because a short string is faster to search for. A wrong match does no
+    -- harm: sessions.read checks the full name.
     conf.cookie_name_suffix = conf.id:sub(-6) .. "="
 end
 
---- Return the cache key for a Cookie header, or nil if the header has no session cookie for this configuration.
+--- Return the cache key for a Cookie header, which is the start of the session cookie's value. Return nil if the header has no session
+-- cookie for this configuration.
 local function cache_key(conf, header)
     local _, equals_sign_at = header:find(conf.cookie_name_suffix, 1, true)
     return equals_sign_at and header:sub(equals_sign_at + 1, equals_sign_at + CACHE_KEY_LENGTH)
 end
 
---- Return the claims for a request. trustEmail is applied here and is not stored in the cookie, so removing it from a policy also
--- affects existing sessions.
+--- Return the claims for a request. The policy setting trustEmail treats every email address as verified. It is applied here, and is not
+-- stored in the cookie, so removing it from a policy also affects existing sessions.
 local function claims_of(conf, session)
     if conf.trustEmail then
         session.claims.email_verified = true
@@ -124,7 +128,8 @@ function _M.new(pdk)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        -- session.late is the latest time for the next refresh. Every refresh moves it forward, which shows below whether one has happened.
+        -- session.late is the deadline for the next refresh. Every refresh changes it, so comparing it afterwards shows whether
+        -- refresh.renew has really refreshed the session.
         local old_deadline = session.late
         local newest_session = session
         if ngx.now() >= refresh.due(session) then
@@ -149,11 +154,11 @@ function _M.new(pdk)
         -- The cache entry must expire before the session ends or needs its next refresh.
         local until_end = session.began + conf.lifetime - now
         local until_refresh = refresh.due(session) - now
-        if until_refresh <= 0 then
+        if until_refresh <= 0 then -- the refresh was due but had to be postponed, for example because the provider is down
             until_refresh = OVERDUE_CACHE_TTL
         end
         local seconds = min(CACHE_TTL, until_end, until_refresh)
-        local estimated_bytes = 2 * #header
+        local estimated_bytes = 2 * #header -- for the cache's memory limit
         cache:set(key, r.stamp, {
             header = header,
             other_cookies = cookies.without_sessions(header), -- the Cookie header for the backend
@@ -166,8 +171,9 @@ function _M.new(pdk)
         return claims
     end
 
-    --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same, and a page load
-    -- must not skip a recheck that is due.
+    --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same. If a recheck is due,
+    -- a page load must bypass the cache, so that load_session redirects it. Other requests cannot follow that redirect, so they may keep
+    -- using the cached session.
     local function cache_entry_applies(cached, conf, r)
         if cached.conf_identity ~= conf.identity or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
             return false
@@ -195,7 +201,7 @@ function _M.new(pdk)
     end
 
     --- Remove the session cookies from the request so that the backend does not see them, and save the original header in
-    -- r.sent_cookies. On a cache hit, the header need not be parsed.
+    -- r.sent_cookies. If the session is cached, its entry already has the header without the session cookies, so nothing needs parsing.
     local function withhold_sessions(conf, r)
         local header = credentials.cookie_header(r.find_header)
         local key = header and cache_key(conf, header)
@@ -206,15 +212,15 @@ function _M.new(pdk)
             last_hit_request = r
             last_hit_entry = cached
         elseif header then
-            -- remove_sessions returns the original header if it has removed something. After a rewrite, the request is routed a second
-            -- time and there is nothing left to remove. The header that the first pass has saved must then stay.
+            -- remove_sessions returns the original header, or nil if there was no session cookie to remove. It returns nil when a rewrite
+            -- makes the request pass through here a second time. In that case, keep the header that the first pass has saved.
             r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
         end
     end
 
     -- Prepare a route that uses this method. This runs once, before the route's first request.
-    local function build(conf, route, entry)
-        prepare_conf(pdk, conf, entry)
+    local function build(conf, route, policy_conf)
+        prepare_conf(pdk, conf, policy_conf)
         forwarded_tokens.declare(conf, route) -- registers the request headers in which tokens are forwarded
         -- The router calls this function before any filter runs.
         route.withhold_sessions = function(r) withhold_sessions(conf, r) end
@@ -249,7 +255,7 @@ function _M.new(pdk)
     end
 
     return {
-        remembers = true, -- tells the caller that identify returns the same claims table for many requests
+        remembers = true, -- identify returns the same claims table for many requests, so the caller may cache what it derives from it
         build = build,
         early = supports_fast_path,
         identify = identify,

@@ -3,8 +3,9 @@
 --
 -- A second cookie, the "hint", stores the ID token. The logout passes it to the provider as id_token_hint.
 --
--- Both cookies are normally valid on one host. If the policy has a cookieDomain such as "example.com", they are valid on all hosts of
--- that domain, so one login serves both shop.example.com and wiki.example.com.
+-- The session cookie and the hint cookie form a "cookie pair". The pair is normally valid on one host. If the policy has a cookieDomain
+-- such as "example.com", there is a second pair, which is valid on all hosts of that domain. One login then serves both shop.example.com
+-- and wiki.example.com.
 --
 -- A session is stored as JSON. This file uses the following fields:
 --   began    when the user logged in, in Unix seconds
@@ -25,13 +26,13 @@ local _M = {}
 local TRIM_ABOVE_BYTES = 2048
 -- cjson writes only 14 digits, so it would round numbers of this size or more.
 local PRECISION_LIMIT = 1e14
--- The session and the hint together may exceed conf.max_cookie_bytes by this many bytes. That limit leaves part of the Cookie header
--- free for the application's cookies. The hint may use some of that room, because the browser sends it only to the logout path.
+-- conf.max_cookie_bytes limits the size of a session, and leaves part of the Cookie header free for the application's cookies. The hint may
+-- take this many bytes of that free part. That is safe, because the browser sends the hint only to the logout path.
 local HINT_EXTRA_BYTES = 1024
 local EMPTY = {}
 
---- Add the names and attributes of the cookies to conf: one pair of cookies (session and hint) for a single host, and another pair
--- for cookieDomain.
+--- Add the names and attributes of the cookies to conf: the pair conf.host_cookies, and with a cookieDomain also the pair
+-- conf.domain_cookies. conf.id identifies the login, so that the cookies of different logins have different names.
 -- @tparam number max_header_bytes the longest header line that nginx accepts
 function _M.prepare(conf, max_header_bytes)
     conf.max_cookie_bytes = cookies.capacity(max_header_bytes) -- the longest value that the cookies can hold
@@ -41,8 +42,8 @@ function _M.prepare(conf, max_header_bytes)
     }
     local domain = conf.cookieDomain
     if domain then
-        -- The browser also sends these cookies to hosts of the domain that have no login. The proxy hides cookies whose names begin
-        -- with SESSION_PREFIX from the backends of those hosts, so here the hint needs that prefix too.
+        -- The browser sends these cookies to all hosts of the domain, even those without a login, whose backends must not see them. The
+        -- proxy hides only cookies whose names begin with SESSION_PREFIX. So unlike the host's hint, the domain's hint has that prefix too.
         local prefix = SESSION_PREFIX .. domain .. "-"
         conf.domain_cookies = {
             domain = domain,
@@ -70,7 +71,8 @@ local function cookie_pair_for_session(conf, session)
     return session.domain and conf.domain_cookies or conf.host_cookies
 end
 
---- Return the associated data for the encryption. It binds a sealed value to one purpose, policy, provider, OAuth client, scheme and host.
+--- Return the associated data for the encryption. A sealed value can be decrypted only with the same associated data. So it is bound to one
+-- purpose, policy, scheme and host, and through conf.id to one provider and OAuth client.
 -- @tparam string|nil domain bind the value to this domain instead of the request's host
 function _M.associated_data(conf, r, purpose, domain)
     local scope
@@ -83,7 +85,7 @@ function _M.associated_data(conf, r, purpose, domain)
 end
 
 --- Decrypt and return the request's first valid cookie for a purpose.
--- @tparam string purpose "session" or "hint"
+-- @tparam string purpose "session" or "hint", which is also the name of the cookie's field in a cookie pair
 -- @tparam function is_unexpired takes the decrypted value and conf, and reports whether the value is unexpired
 local function decrypt_first_valid(conf, r, purpose, is_unexpired)
     for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
@@ -110,8 +112,8 @@ end
 -- true if the whole claim is needed, or else to the set of needed values, for example { email = true, groups = { admins = true } }.
 function _M.used_claims(conf, r)
     local used = {}
-    -- Visit the host's routes that have a login. routes_with_paths finds them by the paths that their filter serves, such as the
-    -- login's callback. route.claims_from has an entry for each policy that authenticates on the route.
+    -- r:routes_with_paths("authenticate") returns the host's routes that have an OIDC login. Such a route shares this session if it uses
+    -- the same policy, which route.claims_from then has as a key.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         local shares_session = route.claims_from[conf.policy]
         local used_by_route = shares_session and claims.needed_by(route)
@@ -150,8 +152,8 @@ function _M.seal(conf, r, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
         local kept_claims = claims.reduce(session.claims, used_claims)
-        -- Rebuild session.info, the set of claims from userinfo, for the remaining claims. A remaining claim can have a nested name.
-        -- For example, if a policy uses only "address.country", that claim replaces "address". It came from userinfo if "address" did.
+        -- session.info must keep saying which claims came from userinfo, but reduce() may have changed their names. For example, if a
+        -- policy uses only "address.country", a claim of that name replaces "address". It came from userinfo if "address" did.
         local from_userinfo = {}
         for name in pairs(kept_claims) do
             local top_level_name = claims.outermost(session.claims, name)
@@ -199,11 +201,13 @@ function _M.send(conf, r, session, value)
     local cookie_pair = cookie_pair_for_session(conf, session)
     local remaining_seconds = math.max(0, session.began + conf.lifetime - ngx.now())
     cookies.set(cookie_pair.session, r, value, remaining_seconds)
-    -- If this session is for the domain, delete an older session for the host, and the other way around.
+    -- The browser may still have an older session in the other cookie pair: for the host if this one is for the domain, or the other way
+    -- around. Delete it.
     _M.delete(conf, r, "session", cookie_pair)
 end
 
---- Give the browser the ID token for its logout, if that fits beside the session.
+--- Give the browser the hint cookie with the ID token, if that fits beside the session. `sealed_session` is the value of the session
+-- cookie.
 function _M.send_id_token(conf, r, session, sealed_session, id_token)
     local cookie = cookie_pair_for_session(conf, session).hint
     local hint = seal.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
