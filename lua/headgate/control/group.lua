@@ -32,8 +32,9 @@ function _M.new(deps, http)
     local ngx, dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
     local shared = ngx.shared
 
-    -- Add the requests that another host has allowed to this host's leaky bucket. A bucket measures requests as time.
-    -- At 10 requests per second, for example, three requests are a usage of 300,000 microseconds. capacity_ms is the bucket's size.
+    -- Add the requests that another host has allowed to this host's leaky bucket. A bucket measures requests as time: at 10 requests per
+    -- second, each request takes 100,000 microseconds. usage_us is the sum for the reported requests, and capacity_ms is the bucket's size.
+    -- rate.charge calls these two values `step` and `depth`.
     local function charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
         local store = deps.stores:open("rates", namespace)
         local capacity_us = capacity_ms * 1000
@@ -47,7 +48,7 @@ function _M.new(deps, http)
             return
         end
         -- A host that still runs release 0.3 sends no namespace. All its logouts therefore go into one store, which may fill up.
-        -- A second copy in the shared dict of the logins, with an empty session as its value, keeps the session revoked even then.
+        -- So also write the key into the dict headgate_logins. The logout check looks there too, and only tests whether the key exists.
         deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
         shared.headgate_logins:set(key, "", ttl_seconds)
     end
@@ -58,7 +59,7 @@ function _M.new(deps, http)
         local quota_file = "" -- the counter file to which the latest QUOTA record belongs
         local processed = 0
         local last_quota_error
-        -- Each host labels its quota counts with a random ID. With it, merge() can ignore our own counts when a host sends them back.
+        -- Each host labels its quota counts with its random ID. merge() needs our ID to ignore our own counts when a host sends them back.
         local own_host_id = quotas and quotas:host_id()
         -- Every record consists of a kind, a key, a text and two numbers. Their meaning depends on the kind, so each branch names them.
         for kind, key, text, number1, number2 in records.each(http.read_body() or "") do

@@ -54,8 +54,8 @@ local EAGAIN = 11
 local SOL_SOCKET = 1
 local SO_SNDBUF = 7
 
--- forward_output(), further down, copies nginx's first frames to the client, and cannot resume a partial write. So the socket pair gets a
--- small SO_SNDBUF. With that value, the kernel queues at most 12 KiB, including its own allowance. That much fits into the forward buffer,
+-- forward_output(), further down, copies nginx's first frames to the client, and cannot resume a partial write. So nginx must not be able
+-- to queue much in the socket pair. With an SO_SNDBUF of 4096, the kernel accepts at most 12 KiB. That much fits into FORWARD_BUFFER_BYTES,
 -- and into one write to the client's socket.
 local PAIR_SEND_BUFFER_SIZE = ffi.new("int[1]", 4096)
 local FORWARD_BUFFER_BYTES = 16384
@@ -67,7 +67,8 @@ local PRETENDED_FREE_CONNECTIONS = 2 ^ 30 -- see allocate_connection()
 local has_http2, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_http_v2_init) end)
 local has_active_counter = pcall(function() return C.h2c_stat_active end) -- only with stub_status
 
---- Report whether c is a plain TCP connection at its first request, in a worker that uses epoll.
+--- Report whether restart() can handle the connection c. It must be a plain TCP connection at its first request, in a worker that uses
+-- epoll.
 local function can_restart(c)
     -- layout.connection_tail() returns the fields of a connection whose offset depends on the nginx build.
     local fields = layout.connection_tail(c)
@@ -75,8 +76,8 @@ local function can_restart(c)
     if fields.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
-    -- clone_connection() uses one length for the client's address and the local address, and makes one copy of the log. Check that this is
-    -- enough for this connection.
+    -- clone_connection() makes two assumptions, so check them: the local address is as long as the client's address, and the connection,
+    -- its memory pool and its read event all use the same log.
     local same_address_length = fields.local_socklen == c.socklen
     local has_one_log = c.pool.log == c.log and c.read.log == c.log
     local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
@@ -106,8 +107,9 @@ local function allocate_connection(fd, log)
 end
 
 --- Count the new connection in nginx's statistic of active connections, because nginx will decrement it when the connection closes.
--- All workers share that counter, so the increment must be atomic, which Lua cannot do. We borrow ngx_next_temp_number() for it.
--- That function normally numbers temporary files, and atomically increments whichever counter ngx_temp_number points to.
+-- All workers share that counter, so the increment must be atomic, which Lua cannot do. But nginx has a function that atomically increments
+-- its counter of temporary files, through the pointer ngx_temp_number. So we briefly point that at the counter of active connections, and
+-- call the function.
 local function count_as_active()
     local temp_file_counter = C.h2c_temp_number
     C.h2c_temp_number = C.h2c_stat_active
@@ -147,7 +149,8 @@ local function clone_connection(old, nginx_end)
     new_fields.start_time = old_fields.start_time
     new_fields.local_sockaddr = copy(old_fields.local_sockaddr, old.socklen)
     new_fields.local_socklen = old.socklen
-    -- Set TCP_NODELAY while c still has the client's socket. nginx remembers that, and does not try it on the socket pair.
+    -- HTTP/2 sets TCP_NODELAY unless the connection has it already, and that would fail on the socket pair. So set it now, while c still
+    -- has the client's socket.
     C.h2c_no_delay(c)
     c.fd = nginx_end
     C.h2c_setsockopt(nginx_end, SOL_SOCKET, SO_SNDBUF, PAIR_SEND_BUFFER_SIZE, ffi.sizeof(PAIR_SEND_BUFFER_SIZE))
@@ -190,7 +193,8 @@ function _M.restart(proxy_header, sleep)
     end
     local bytes = consumed_bytes(old)
     if not bytes then
-        -- The client has filled the first buffer with empty lines. There is nothing to replay, and no fault of ours to report.
+        -- This happens only if the client has sent so many empty lines before the request line that nginx has switched to a larger buffer.
+        -- The client is at fault, so give up without an error message.
         return nil
     end
     local pair = ffi.new("int[2]")
@@ -210,14 +214,15 @@ function _M.restart(proxy_header, sleep)
         C.h2c_close(lua_end)
         return "the worker has no room for another connection"
     end
-    -- Forward nginx's first frames to the client until the replay is over.
+    -- Sleep, so that nginx's event loop can run the new connection, and forward the frames that it writes. The loop ends when nginx has
+    -- read the replayed bytes, or when one side has failed.
     while forward_output(lua_end, old.fd) do
         if new.read.handler ~= HTTP2_INIT_HANDLER then -- nginx replaces the handler when it reads the replayed bytes
-            -- The replay is over. Take both connections out of epoll. Then put the client's socket under the new connection's descriptor,
-            -- and add the new connection to epoll again.
+            -- Exchange the sockets. An epoll registration does not move to the new socket, so take both connections out of epoll first, and
+            -- add the new connection again afterwards.
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)
-            C.h2c_dup2(old.fd, nginx_end)
+            C.h2c_dup2(old.fd, nginx_end) -- the new connection's descriptor now refers to the client's socket
             C.h2c_dup2(lua_end, old.fd) -- the old connection gets a harmless socket, so closing it does not affect the client
             C.h2c_events.add_conn(new)
             break

@@ -58,8 +58,7 @@ function _M.current()
     if c.pool == nil or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
         return nil
     end
-    -- c.ssl covers two words, because the pointer to nginx's TLS state comes one word later in an nginx that is built with QUIC. The first
-    -- field of that state is the SSL object.
+    -- The position of the pointer to nginx's TLS state depends on the build: it is c.ssl[0] without QUIC, and c.ssl[1] with QUIC.
     local tls_state = c.ssl[0]
     if tls_state == nil then
         tls_state = c.ssl[1]
@@ -67,7 +66,7 @@ function _M.current()
     if tls_state == nil then
         return nil
     end
-    return tls_state[0]
+    return tls_state[0] -- the SSL object is the first field of that state
 end
 
 --- @treturn number|nil the descriptor of the client's socket; nil for QUIC
@@ -80,7 +79,7 @@ end
 -- nginx enables OpenSSL's read-ahead, which takes all available bytes from the socket. If a client sends data right after its
 -- ClientHello, that data ends up in OpenSSL's buffer, and is lost when TLS passthrough hands the socket to another process.
 function _M.defer_read_ahead(ssl)
-    if _M.socket(ssl) then
+    if _M.socket(ssl) then -- skip QUIC connections, which have no socket of their own
         -- Turn read-ahead off in the listener's context, from which new connections inherit the setting.
         C.SSL_CTX_ctrl(C.SSL_get_SSL_CTX(ssl), SSL_CTRL_SET_READ_AHEAD, 0, nil)
         -- This connection is past its ClientHello, so it gets the read-ahead that nginx expects.
@@ -95,9 +94,8 @@ function _M.client_hello(ssl)
     if C.SSL_has_pending(ssl) ~= 0 then
         return nil, "nginx has read data that follows the ClientHello"
     end
-    -- OpenSSL has no getter for the whole message, but its pointer to the cipher list points into the message. So we step back from there
-    -- to the start. To verify the result, we compare the message's `random` field with the value that OpenSSL reports. Each getter below
-    -- stores a pointer in out[0], and returns a length.
+    -- OpenSSL has no getter for the whole message. But the pointer that it returns for the cipher list points into the message, so we can
+    -- step back from there to the start. Each getter below stores a pointer in out[0], and returns a length.
     C.SSL_client_hello_get0_random(ssl, out)
     local random = ffi_string(out[0], RANDOM_BYTES)
     local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
@@ -108,6 +106,7 @@ function _M.client_hello(ssl)
     local session_id_offset = HEADER_BYTES + VERSION_BYTES + RANDOM_BYTES + SESSION_ID_LENGTH_BYTES
     local cipher_list_offset = session_id_offset + session_id_length + CIPHER_LIST_LENGTH_BYTES
     local message = out[0] - cipher_list_offset
+    -- Verify that this really is the start: the message must have the right type, and the `random` that OpenSSL has reported.
     if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER_BYTES + VERSION_BYTES, RANDOM_BYTES) ~= random then
         return nil, "this TLS library does not keep the ClientHello"
     end

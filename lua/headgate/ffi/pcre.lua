@@ -26,8 +26,8 @@ int pcre2_match_8(void *regex, const unsigned char *subject, size_t length, size
 ]]
 
 _M.NO_MATCH = -1
--- The error codes for "match limit exceeded" in PCRE and in PCRE2. A caller can test for both without knowing which library is in use. In
--- the other library, each number stands for an error of UTF mode, which cannot occur because we never use that mode.
+-- The error codes for "match limit exceeded" in PCRE and in PCRE2. A caller can test for both without knowing which library is in use.
+-- Each number has a second meaning in the other library, but only in UTF mode, which we never use.
 _M.PCRE_MATCH_LIMIT, _M.PCRE2_MATCH_LIMIT = -8, -47
 -- A callout returns this value to abort the match. PCRE then returns the same value as the result of the match.
 local STOPPED = -1000
@@ -45,8 +45,8 @@ local NO_FLAGS, START_OFFSET = 0, 0
 local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
 local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
 
---- Return the function for interruptible matches with PCRE. PCRE has one global callout, which other matches must not trigger. So the
--- function sets the callout only for the duration of its match.
+--- Return the function run_interruptible (see _M.new) for PCRE. PCRE has one global callout, which other matches must not trigger. So the
+-- function sets the callout only for the duration of its match. The parameter C is ffi.C.
 local function new_pcre_matcher(C, callout)
     return function(regex, subject, length)
         C.pcre_callout = callout
@@ -56,18 +56,19 @@ local function new_pcre_matcher(C, callout)
     end
 end
 
---- Return the function for interruptible matches with PCRE2, which takes the callout from a match context. The Lua module does not expose
--- its context, so we create our own.
--- In the *_create_8 calls, the last argument nil selects the default allocator.
+--- Return the function run_interruptible for PCRE2, which takes the callout from a match context. The Lua module does not expose its
+-- context, so we create our own, and call PCRE2 directly. In the *_create_8 calls, the last argument nil selects the default allocator.
 local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
     local stack = C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil)
     C.pcre2_jit_stack_assign_8(context, nil, stack)
     return function(regex, subject, length)
+        -- `regex` is the Lua module's struct. regex.regex is PCRE2's compiled pattern, and regex.ncaptures is its number of groups.
         local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil) -- the groups, plus the whole match
         local count = C.pcre2_match_8(regex.regex, subject, length, START_OFFSET, NO_FLAGS, match_data, context)
-        -- Copy the start and end offset of each group to the place where the Lua module's own matcher stores them.
+        -- Copy the start and end offset of each group to regex.captures, as the Lua module's own matcher does. Without a match, count is
+        -- negative, and nothing is copied.
         for i = 0, 2 * count - 1 do
             regex.captures[i] = C.pcre2_get_ovector_pointer_8(match_data)[i]
         end
@@ -95,7 +96,7 @@ end
 --   compile(pattern, options)  returns a regex, or nil and an error
 --   run(regex, subject, length)  stores the start and end offsets of the match and of its groups in regex.captures. It returns the
 --     number of these pairs, or a negative code such as NO_MATCH.
---   run_interruptible(regex, subject, length)  is like run, but should_continue can abort it
+--   run_interruptible(regex, subject, length)  is like run, but should_continue can abort it. Compile the regex with the option "C".
 function _M.new(deps)
     local C, should_continue = deps.nginx, deps.should_continue
     local version = ffi.string(C.ngx_http_lua_ffi_pcre_version())

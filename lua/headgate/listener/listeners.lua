@@ -4,11 +4,11 @@
 -- A lookup has three steps: in_use() loads the current configuration, port() finds the port for an address such as 10.0.0.1:443, and
 -- choose() finds the port's listener for a hostname such as "shop.test".
 --
--- A port is a table with these fields:
+-- In this file, a `port` is a table that describes what is served at one address and port number. It has these fields:
 --   listeners  listener IDs by hostname; the key "" stands for the catch-all listener, which has no hostname
 --   shared     true if Ingresses are served there too
 --   kept       listener IDs by hostname, for the hostnames that an Ingress must not take over (see find_reserving_listener); may be nil
---   class      the Ingress class, if the address belongs to one
+--   class      the Ingress class, if the address belongs to one. `certificate` is then the class's default certificate.
 local class_suffix = require("headgate.route.class").suffix
 
 local byte, find, gsub = string.byte, string.find, string.gsub
@@ -35,7 +35,7 @@ end
 
 local function build_port(decoded)
     local listeners = decoded.listeners
-    -- Fast path: if the port's only listener has no hostname, every request goes to that listener.
+    -- If the port's only listener has no hostname, every request goes to that listener. choose() then ignores the request's hostname.
     local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil -- "" is both the first and the last key
     if has_only_catch_all and not decoded.shared then
         decoded.sole_listener_id = listeners[""]
@@ -100,10 +100,10 @@ function _M.new(deps)
     end
     return setmetatable({
         has_host = deps.has_host,
-        mtls_hosts = deps.config.authorities, -- has a key for each hostname with its own server block, such as for client certificates
+        mtls_hosts = deps.config.authorities, -- keyed by the Ingress hostnames that have their own server block, for client certificates
 
-        -- These four caches give access to the objects that the daemon has pushed. get(key, config_version) returns an object, converted by
-        -- the function that is passed here.
+        -- These four caches give access to the objects that the daemon has pushed, which all have the kind "setting". Each cache has a
+        -- method get(key, config_version), which returns an object after converting it with the function that is passed here.
         indexes = deps.state:kind("setting", build_index),
         ports = deps.state:kind("setting", build_port),
         listeners = deps.state:kind("setting", build_listener),
@@ -121,8 +121,9 @@ function _M.new(deps)
     }, mt)
 end
 
---- Load the index of the current configuration, and return it. The result is false if there are neither Gateways nor Ingress classes with
--- their own addresses. The methods that take no config_version may be called only after in_use() has returned an index.
+--- Load the index of the given configuration version, and return it. The result doubles as the answer to "is this module in use?": it is
+-- false if there are neither Gateways nor Ingress classes with their own addresses. The methods that take no config_version may be called
+-- only after in_use() has returned an index.
 function _M:in_use(config_version)
     if self.config_version ~= config_version then
         local index = self.indexes:get("ports", config_version) or self.nginx_conf_index
@@ -148,8 +149,8 @@ end
 function _M:port(address, number)
     local class_port = self.index.class_ports and self.index.class_ports[address]
     if class_port then
-        -- If nginx listens on 0.0.0.0:8080 for a Gateway, it also accepts connections to port 8080 of the class's address. Neither the
-        -- Gateway nor the class may be served there.
+        -- If nginx listens on 0.0.0.0:8080 for a Gateway, it also accepts connections to port 8080 of the class's address. Serve nothing
+        -- there: the address does not belong to the Gateway, and the port number does not belong to the class.
         return opened_for_gateways(self, address, number) and PORT_WITHOUT_LISTENER or class_port
     end
     local keys_by_address = self.index.port_keys[number]
@@ -204,8 +205,8 @@ local function most_specific(name, try)
     return found
 end
 
---- Report whether an Ingress serves the hostname. After a reload, nginx.conf may already list a hostname in self.mtls_hosts, while the
--- daemon has not yet pushed its routes. Such a hostname counts too.
+--- Report whether an Ingress serves the hostname. A hostname in self.mtls_hosts counts even without routes, because a reload may add it to
+-- nginx.conf before the daemon has pushed its routes.
 local function is_ingress_host(self, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.") -- "a.shop.test" becomes "*.shop.test"
     return self.has_host(name) or self.has_host(wildcard)
@@ -216,7 +217,7 @@ end
 -- the same name is created later. The Ingress would normally win, so the daemon reserves the name for the route's listener in port.kept.
 --
 -- A more specific hostname beats a reservation: a reserved "*.shop.test" does not take "a.shop.test" from an Ingress with that name.
--- So find the most specific matching hostname that is in use at all, and then see whether it is reserved.
+-- So first find the most specific match among the hostnames of reservations, listeners and Ingresses. Then see whether it is reserved.
 local function find_reserving_listener(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     local best_match = most_specific(name, function(candidate)
@@ -254,15 +255,16 @@ local function find_listener_id(self, port, name)
     if not competes_with_ingress then
         return catch_all_id
     end
-    -- Both an Ingress and a listener are catch-alls. The listener gets only the hostnames for which it has a route.
+    -- There is both a catch-all Ingress and a catch-all listener. The listener gets only the hostnames for which it has a route, and the
+    -- Ingress gets the rest.
     local has_route = has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all_id) end)
     return has_route and catch_all_id
 end
 
 local function find_and_cache_listener(self, port, name)
     reserve_cache_slot(self)
-    -- The name comes from the client. With a leading "*" it could match a wildcard's key, and with a slash a key such as
-    -- "shop.test/<listener ID>". Treat such a name as no name.
+    -- The name comes from the client, and is used as a table key. A forged name such as "*.shop.test" or "shop.test/<listener ID>" would
+    -- equal one of our internal keys. So treat a name with a leading "*" or a slash as no name.
     local safe_name = name
     if byte(name) == STAR or find(name, "/", 1, true) then
         safe_name = ""
@@ -296,8 +298,8 @@ function _M:choose(port, name)
     return listener
 end
 
---- Find the listeners, on any port, that can have routes for a host name. For "a.shop.test", these
--- are the listeners for "a.shop.test", "*.shop.test" and "*.test", and those without a host name.
+--- Find the listeners, on any port, that can have routes for a hostname. For "a.shop.test", these are the listeners for "a.shop.test",
+-- "*.shop.test" and "*.test", the catch-all listeners, and any listener for which the hostname is reserved.
 -- @treturn table the set of their IDs
 function _M:covering(name, config_version)
     if not self:in_use(config_version) then
@@ -352,7 +354,7 @@ function _M:withholds(port, name, config_version)
     return false
 end
 
---- Return the parsed CA certificates that verify the clients of a listener, or nil.
+--- Return the parsed CA certificates that verify the clients of a listener, or nil. listener.authorities is the ID of that CA bundle.
 function _M:authorities_of(listener)
     return (self.ca_bundles:get("listener-ca/" .. listener.authorities, self.config_version))
 end

@@ -124,7 +124,7 @@ local function bucket(seconds)
 end
 _M.bucket = bucket
 
---- Return the label of a route, such as "shop.example.com\nshop/web\nweb\n80".
+--- Return the label of a route. It has lines for the hostname, the object, the Service and the port: "shop.example.com\nshop/web\nweb\n80".
 -- Valid names contain no line feed. If one occurs anyway, it is replaced by a space.
 -- @tparam string host
 -- @tparam table|nil source the route's origin as { kind, namespace, name, service, port }, or nil for the label of the host itself.
@@ -160,7 +160,8 @@ end
 --   yield: lets other requests run
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
---   traffic: receives each second's counts (traffic.lua), or nil. A batch is begin(), calls of code() and route(), and send().
+--   traffic: also receives each second's counts (traffic.lua), or nil. Each batch of a flush calls its begin(), then code() and route() for
+--     the entries, and then send().
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
@@ -296,8 +297,8 @@ function _M:count(status, reason)
     if self.open_upgrades > 0 then
         untrack_upgrade(self)
     end
-    -- An exiting worker has no timer that would flush later, so flush at once. The log phase cannot yield, so the yield function does
-    -- nothing.
+    -- An exiting worker has no timer that would flush later, so flush at once. The log phase cannot yield, so pass an empty function as
+    -- `yield`.
     if self.exiting then
         self:flush(function() end)
     end
@@ -389,7 +390,7 @@ local function add_entry(self, entry)
     return stored
 end
 
---- Reset an entry to zero. If `traffic` (see _M.new) is not nil, first pass the entry's counts to it.
+--- Reset an entry to zero, after its counts have been added to the dict. First pass the counts to `traffic` (see _M.new), unless it is nil.
 local function reset_entry(entry, traffic)
     entry.is_dirty = false
     entry.failures = nil
@@ -429,7 +430,7 @@ end
 -- @treturn number how many entries were handled; fewer than requested if the worker has lost the lock
 local function add_entries(self, list, from, to)
     for i = from, to do
-        -- A worker that was stalled for too long has lost the lock.
+        -- The lock expires after LOCK_SECONDS, so a worker that has stalled for longer may have lost it.
         if self.dict:get("lock") ~= self.worker_number then
             return i - from
         end
@@ -501,7 +502,8 @@ function _M:flush(yield)
     if self.peers then
         collect_upstream_counters(self)
     end
-    -- Swap the lists, because requests that end while this function yields must go into a new list.
+    -- Take the list of dirty entries, and put the empty list in its place. Requests that end while this function yields go into that one.
+    -- The loop below empties the taken list, so that it can be the spare list of the next flush.
     local list, entry_count = self.dirty_entries, self.dirty_count
     self.dirty_entries = self.spare_list
     self.spare_list = list
@@ -514,7 +516,7 @@ function _M:flush(yield)
             -- Move the entry to the new list. Clear its flag first, or mark_dirty() would assume that it is there already.
             entry.is_dirty = false
             mark_dirty(self, entry)
-        elseif not entry.is_dirty then -- no request has used the entry since it was added
+        elseif not entry.is_dirty then -- adding the entry has cleared the flag, and no request has set it again during a yield
             recycle(self, entry)
         end
         list[k] = nil
@@ -642,8 +644,8 @@ end
 function _M.workers(dict, alive)
     local live_workers, open_upgrades = 0, 0
     local last = dict:get("workers") or 0
-    -- Each reload starts workers with new, higher numbers. To keep this loop short, the key "first" records how far the numbers belong to
-    -- exited workers, and the next call starts there.
+    -- Each reload starts workers with new, higher numbers, so the lowest numbers belong to workers that have exited. To keep this loop
+    -- short, the key "first" remembers the last of those numbers, and the next call starts there.
     local first = dict:get("first") or 1
     local all_dead_so_far = true
     for i = first, last do

@@ -2,7 +2,9 @@
 -- a `span` table collects its data. At the end, the span is serialized and queued for the daemon, which exports it to the collector
 -- (see docs/design/traces-and-traffic.md).
 --
--- The `reason` for exporting a request is "share" (random sampling), "parent" (the client's trace is sampled), "error" or "slow".
+-- A span is exported for one of four reasons. Two are known when the request begins, and such a request is called "sampled": "share"
+-- (it was picked at random) and "parent" (the client has sent a sampled trace). The other two are known only at the end: "error" and
+-- "slow".
 -- The fields of `deps` are described at _M.new.
 local ffi = require "ffi"
 
@@ -95,7 +97,7 @@ local function new_span_writer(deps, out, item_written)
         add("headgate_request_id")
         add("http_user_agent")
         add("http_tracestate")
-        add("headgate_reason")
+        add("headgate_reason") -- why the request has failed; not to be confused with span.reason
     end
 
     return function(span, route, status)
@@ -113,7 +115,7 @@ local function new_span_writer(deps, out, item_written)
             route.pool or "", "\r", -- the pool of backend connections
             sub(request_uri, 1, min(query_start - 1, PATH_BYTES)), "\r") -- the path
 
-        -- The next field is a list of integers.
+        -- The next field is a list of integers. It has the request's duration twice: as the metrics see it, and measured precisely.
         local start_unix_ms = start * 1000 + 0.5 -- %d truncates, so this rounds
         local nginx_duration_ns = deps.age() * 1e9 -- by nginx's cached clock, as in the metrics
         local precise_duration_us = (deps.clock() - start) * 1e6
@@ -159,12 +161,13 @@ function _M.new(deps)
     local spans_by_request = {}
     local self = {}
 
-    --- @tparam string|nil parent the client's traceparent header, if it is valid and trusted
+    --- Decide whether a request is sampled.
+    -- @tparam string|nil parent the client's traceparent header, if it is valid and trusted
     -- @treturn string|nil why the request is sampled; nil if it is not
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then
-            -- Follow the parent's decision. A client could thus have all its requests sampled, so those beyond the normal ratio are subject
-            -- to a rate limit.
+            -- Follow the decision in the client's header. But a client must not be able to flood the collector by marking all its requests
+            -- as sampled. So only the normal ratio of them is always accepted, and the rest is subject to the rate limit.
             if not is_sampled(parent) then
                 return nil
             end
@@ -174,13 +177,14 @@ function _M.new(deps)
         return random() < sample_ratio and "share" or nil
     end
 
-    -- Create the request's span, and send its traceparent header to the backend.
+    -- Create the request's span, and replace the traceparent header that the backend gets. If `reason` is nil, the request is not sampled,
+    -- and the span is exported only if the request fails or is slow.
     local function start_span(request_key, parent, reason)
         local sampled = reason ~= nil
         local header = deps.ids.make(parent, sampled)
         spans_by_request[request_key] = {
-            -- To save a second table, span[1], span[2] and so on hold the start and end times of the balancer calls.
-            -- The two zeros reserve room for the first call.
+            -- To save a second table, span[1], span[2] and so on hold the start and end times of the balancer calls (see self.timed).
+            -- The two zeros are span[1] and span[2], and only reserve memory.
             0, 0,
             timestamp_count = 0,
             traceparent = header,
@@ -205,7 +209,7 @@ function _M.new(deps)
         routes_by_request[request_key] = route
         local header = may_have("traceparent") and get("http_traceparent")
         local filters = route.steps -- the route's filters, by name
-        local forces_new_trace = filters and filters.new_trace
+        local forces_new_trace = filters and filters.new_trace -- this filter says to ignore the client's trace
         local trusted = (trust_on_all_routes or route.traceTrust) and not forces_new_trace
         local parent
         if header and trusted and valid(header) then
@@ -242,7 +246,8 @@ function _M.new(deps)
         end
     end
 
-    --- Create a span after the fact, for a failed or slow request that has none.
+    --- Create a span after the fact, for a failed or slow request that has none. A traceparent header can be trusted here, because begin()
+    -- creates a span for every request with an untrusted header.
     local function new_late_span()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil

@@ -5,9 +5,12 @@
 -- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
 -- is ejected if another peer of the upstream responds to the same probe.
 --
--- The peer may only be pausing, for example for a garbage collection. So it keeps its sticky sessions at first, and loses them only later.
--- The field peer.silence records that stage, as PAUSED or HUNG. It is nil unless this module has ejected the peer. The peer returns as soon
+-- The peer may only be pausing, for example for a garbage collection. So its ejection has two stages, which peer.silence records. At first
+-- the peer is PAUSED, and still gets the requests of its sticky sessions. Later it is HUNG, and gets no requests. The peer returns as soon
 -- as it responds to a probe.
+--
+-- A peer can also be ejected for a different reason: too many failed requests. Both kinds of ejection set peer.ejected_until, but only
+-- this module's kind sets peer.silence.
 --
 -- A probe is one request. A "check" of a suspect consists of its probe and the probes of the peers that it is compared with.
 -- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
@@ -23,11 +26,11 @@ local mt = { __index = _M }
 
 -- All workers together check a suspect once in each period of this length.
 local INTERVAL_SECONDS = 2
--- A check has three stages: the suspect is probed alone, then other peers are probed as well, and then the suspect gets extra time. The
--- other peers thus have 1 s to respond, and the suspect has 2 s. So a suspect is ejected only if it is at least twice as slow.
+-- A check has three steps: the suspect is probed alone, then other peers are probed as well, and then the suspect gets extra time. The
+-- other peers thus have 1 s to respond, and the suspect has 2 s in total. So a suspect is ejected only if it is at least twice as slow.
 local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
 local COMPARED_PEERS = 3
--- Another module ejects peers after failed requests. Such a peer is not checked until this many seconds before its ejection ends.
+-- A peer that is ejected for failed requests is not checked until this many seconds before that ejection ends.
 local RECHECK_SECONDS = 5
 -- Each failed check keeps the peer out for this long. The next check follows in about 3 s.
 local EJECT_SECONDS = 10
@@ -35,7 +38,7 @@ local EJECT_SECONDS = 10
 local KEEP_SESSIONS_SECONDS = 30
 -- How long the circuit breaker may rely on the result of a check.
 local VERDICT_SECONDS = 5
--- Checks that run at the same time in one worker. Each takes a timer and a few connections.
+-- The limits for checks that run at the same time in one worker. Each running check takes one timer and a few connections.
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 -- A timer starts no further check once it has run for this long.
 local TIMER_BUDGET_SECONDS = 1
@@ -55,8 +58,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Return the "work" of one upstream: its pending checks. A "target" says how to probe a peer. It holds the protocol and the Host header of
--- the request that raised the suspicion.
+--- Return the "work" of one upstream: its pending checks. A "target" holds the protocol and the Host header with which to probe a peer.
+-- They are taken from the request that made the peer a suspect.
 local function work_of(self, runtime)
     local work = self.work_by_runtime[runtime]
     if not work then
@@ -157,7 +160,7 @@ local function probe_others(self, runtime, suspect, target)
     return outcome
 end
 
---- Run the three stages of a check.
+--- Run the three steps of a check.
 -- @treturn string "responded"; "timeout" if the peer hangs; "failed" or "skipped" if the probe did not reach the peer
 -- @treturn boolean|nil whether another peer has responded to the same probe
 local function probe_suspect(self, runtime, peer, target)
@@ -165,16 +168,16 @@ local function probe_suspect(self, runtime, peer, target)
     local result
     self.ngx.thread.spawn(function()
         result = send_within_limits(self, runtime, peer, target)
-        -- A timeout is not signalled, so that the check goes through all stages, as if the probe were still waiting.
+        -- Do not signal a timeout. The waits below must then all run to their end, so that the suspect is compared with other peers.
         if result ~= "timeout" then
             probe_done:post(1)
         end
     end)
-    -- Stage 1: the suspect alone. wait() returns true if its probe has ended in time.
+    -- Step 1: the suspect alone. wait() returns true if its probe has ended in time.
     if probe_done:wait(ALONE_SECONDS) then
         return result
     end
-    -- Stage 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
+    -- Step 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
     local ejections = self.registry.ejections
     local watched_since = self.registry.now()
     ejections:watch(key_of(runtime, peer))
@@ -185,7 +188,7 @@ local function probe_suspect(self, runtime, peer, target)
     if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
-    -- Stage 3: extra time for the suspect. Read the others' result first, so that the suspect is only blamed if it is clearly slower.
+    -- Step 3: extra time for the suspect. Read the others' result before that wait, so that they do not get the extra time too.
     local other_responded = others and others.responded
     if probe_done:wait(EXTRA_SECONDS) then
         return result
@@ -200,7 +203,8 @@ local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
     local ejected_until = registry.now() + EJECT_SECONDS
     if peer.ejected_until then
-        -- The peer is already ejected. It keeps its sticky sessions only until it has been silent for KEEP_SESSIONS_SECONDS.
+        -- The peer is already ejected, so extend the ejection. A PAUSED peer becomes HUNG after KEEP_SESSIONS_SECONDS. A peer that was
+        -- ejected for failed requests becomes HUNG at once.
         local paused = peer.silence == PAUSED
             and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
         runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), paused and PAUSED or HUNG)
@@ -241,7 +245,8 @@ local function check_suspect(self, runtime, work, peer, target)
         registry.dict:delete("hung/" .. key)
     end
     if result == "responded" and peer.silence then
-        -- The peer has recovered. Reset its failures, let its ejection end now, and apply that end in this worker.
+        -- The peer has recovered. Reset its failures, and move the end of its ejection to the current time. sync_health() then sees that
+        -- the ejection is over, and clears peer.silence.
         registry.ejections:record_success(key)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()

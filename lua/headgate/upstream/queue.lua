@@ -1,9 +1,11 @@
 --- The request queue of one upstream: first come, first served, across all workers.
 --
--- A waiting request draws a ticket number from a shared dict and stays in a list of its own worker.
--- Each worker publishes the length of that list and its oldest ticket in shared counters, from
--- which every worker can estimate how many requests are ahead of its own. If a worker dies, its
--- counters are cleared, and so its requests leave the queue.
+-- A waiting request draws a ticket number from a shared dict, and stays in a list of its own worker. Each worker publishes the length of
+-- its list and its oldest ticket in shared counters. From these, every worker can estimate how many requests are ahead of its own.
+-- If a worker dies, its counters are cleared, and so its requests leave the queue.
+--
+-- A worker can also be stuck without dying. Its oldest ticket must then not block everyone else, so the other workers mark that ticket as
+-- "stalled" and overtake it; see yield_to().
 local increment = require "headgate.shared.tally" -- increment(dict, key) adds 1 to a number in a shared dict, and returns the result
 
 local max, min = math.max, math.min
@@ -113,10 +115,10 @@ function _M:remove(waiter)
     publish(self, self.length, self.length.value - 1)
 end
 
---- Estimate how many requests of other workers are ahead of this worker's oldest request. Two upper bounds are known, and the result is
--- the smaller one. For example, this worker's oldest ticket is 10, and another worker has five requests, starting with ticket 7:
---   - At most five requests are ahead, because the workers with an older ticket have no more.
---   - At most three are ahead, because only the tickets 7, 8 and 9 come before 10.
+--- Estimate how many requests of other workers are ahead of this worker's oldest request. There are two upper bounds, and the result is
+-- the smaller one. For example, this worker's oldest ticket is 10, and the only other worker has five requests, starting with ticket 7:
+--   - At most five requests are ahead, because only five wait in workers that have an older ticket (requests_in_older_workers).
+--   - At most three are ahead, because only the tickets 7, 8 and 9 come before 10 (widest_gap).
 -- @treturn number the estimate; it is 0 if this worker has the oldest request of all
 -- @treturn number|nil the oldest ticket that is ahead
 function _M:ahead()
@@ -126,14 +128,14 @@ function _M:ahead()
     end
     local requests_in_older_workers, widest_gap = 0, 0
     local oldest_ticket, still_stalled_ticket
-    -- Each slot of a shared counter holds the value of one worker.
+    -- A shared counter has one slot for each worker, and part() reads the value of one slot.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
         -- gap is the number of tickets by which that worker's oldest request is ahead of ours. It is 0 if none of its requests wait.
         local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
         if gap > 0 then -- that worker has an older ticket than this worker
-            -- yield_to() sets self.stalled_ticket to a ticket that has not used its turn in time. A worker that still holds that ticket, or
-            -- an even older one, is stuck. Its requests do not count as being ahead.
+            -- That worker is stuck if its oldest ticket is still the stalled one, or an even older one. Its requests then do not count as
+            -- being ahead.
             local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
             if is_stuck then
                 still_stalled_ticket = self.stalled_ticket
@@ -146,14 +148,14 @@ function _M:ahead()
             end
         end
     end
-    self.stalled_ticket = still_stalled_ticket -- nil once the stuck worker has moved on
+    self.stalled_ticket = still_stalled_ticket -- forget the stalled ticket if the loop has found no stuck worker
     return min(requests_in_older_workers, widest_gap), oldest_ticket
 end
 
---- Detect a stuck worker. For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker
--- comes first. If that is still so after STALL_SECONDS, ticket 7 counts as stalled, and this worker's requests overtake it.
--- @tparam number|nil ticket the older ticket of another worker for which this worker is waiting although the upstream has room. It is nil
---   if the upstream has no room, or if no older ticket exists.
+--- Record which ticket of another worker this worker is waiting for, in order to detect a stuck worker. The caller calls this on each poll.
+-- For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker comes first. If that is still
+-- so after STALL_SECONDS, ticket 7 becomes self.stalled_ticket, and ahead() ignores its worker.
+-- @tparam number|nil ticket nil if the upstream has no room, or if no other worker has an older ticket
 function _M:yield_to(ticket)
     local now = self.deps.now()
     if ticket ~= self.yielding_to then

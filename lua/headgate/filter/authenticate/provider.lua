@@ -21,10 +21,10 @@ local function parse_provider(provider)
 end
 
 --- Build an HTTP request for an endpoint of a provider.
--- @tparam table endpoint
+-- @tparam table|nil endpoint such as the provider's token endpoint; nil if the provider has no usable one
 --   host, target: the Host header, and the path with its query
---   to: the server to connect to
---   internal: true if the policy's internalURL applies
+--   to: the upstream to connect to, and its TLS settings
+--   internal: true if that upstream is the policy's internalURL, which is a private address of the provider
 -- @tparam table options method, and optionally body, timeout (in seconds) and headers (with lower-case names)
 -- @return the upstream and the request for pdk.call, or nil and an error
 local function build_request(endpoint, r, options)
@@ -41,9 +41,9 @@ local function build_request(endpoint, r, options)
         headers[name] = value
     end
     headers.host = endpoint.host
-    -- With internalURL, the request goes directly to the provider, and not through the reverse proxy that terminates its public TLS. Many
-    -- providers build their issuer URL from Host and X-Forwarded-Proto. Without X-Forwarded-Proto, they would issue tokens for
-    -- "http://login.example" instead of "https://login.example".
+    -- A request to internalURL bypasses the reverse proxy that terminates the provider's public TLS, so set the header that this proxy
+    -- would set. Many providers build their issuer URL from it, and would otherwise issue tokens for "http://login.example" instead of
+    -- "https://login.example".
     if endpoint.internal then
         headers["x-forwarded-proto"] = "https"
     end
@@ -61,10 +61,10 @@ end
 -- @treturn table an object with the functions get, verify and call
 function _M.new(pdk)
     local ngx = ngx
-    -- `providers` looks up pushed providers by name, and passes each through parse_provider. `key_cache` fetches newer signing keys when a
-    -- provider rotates them. It builds its requests with `prepare`, sends them with `call`, starts timers with `later`, and shares the keys
-    -- between workers through `dict`.
+    -- Looks up pushed providers by name, and passes each through parse_provider.
     local providers = pdk.setting(parse_provider)
+    -- Holds each provider's current signing keys. If the provider rotates them between two pushes, key_cache fetches the new ones itself.
+    -- It shares them between the workers through `dict`.
     local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
         prepare = build_request, later = pdk.later,
@@ -76,7 +76,7 @@ function _M.new(pdk)
         return (providers:get(name, r.stamp)) -- r.stamp identifies the version of the configuration
     end
 
-    --- Take one slot of a client's rate limit for failed verifications. `store` is the shared memory with the counters.
+    --- Count one failed verification against a client's rate limit, which takes one "slot". `store` is the shared memory with the counters.
     -- @treturn boolean false if no slot was free
     local function take_failure_slot(store, rate_key)
         return rate.take(store, rate_key, FAILURE_LIMIT, pdk.now())
@@ -101,11 +101,12 @@ function _M.new(pdk)
     --- Verify the signature of a parsed JWT, within the client's rate limit for failures. `store` holds the counters of that limit.
     -- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function signature_error(provider, jwt, r, store)
-        -- Each combination of namespace, key set and client IP has its own limit. Use only the first 8 bytes of the IP, because an IPv6
-        -- client controls a whole /64. unmap_ipv4 turns ::ffff:192.0.2.1 into its 4 IPv4 bytes, which would otherwise be cut off.
+        -- Each combination of Kubernetes namespace, key set and client IP has its own limit. An IPv6 client controls a whole /64, so use
+        -- only the first 8 bytes of the IP. Those bytes are the same for all IPv4-mapped addresses, such as ::ffff:192.0.2.1, so
+        -- unmap_ipv4 first converts such an address to its 4 IPv4 bytes.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         local rate_key = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
-        -- Only failures may use up the limit. So take a slot just to see whether one is free, and give it back at once.
+        -- Check whether the client has reached its limit. A valid token must not count against the limit, so give the slot back at once.
         if not take_failure_slot(store, rate_key) then
             return "too many invalid tokens came from this address", 429
         end
@@ -121,7 +122,8 @@ function _M.new(pdk)
             take_failure_slot(store, rate_key)
         end
 
-        -- If no known key fits the token, or the token has no key ID, the provider may have rotated its keys. Fetch them and try again.
+        -- The provider may have rotated its keys, so fetch them and try again. That can only help in two cases: no known key has the
+        -- token's key ID and algorithm, or the token has no key ID (`kid`) and so could belong to any key.
         local no_known_key_fits = failed_attempts == 0
         if no_known_key_fits or not jwt.header.kid then
             local newest_keys = key_cache.renewed(provider, r)

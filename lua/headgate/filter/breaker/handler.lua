@@ -107,6 +107,7 @@ function _M.new(pdk)
     end
 
     -- Handle a dry run by `headgate explain`: show what would happen to the request, without counting it or starting a trial.
+    -- pause_ends is the time at which the circuit allows a trial, or nil if the circuit is closed.
     local function explain(conf, r, pause_ends)
         r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends and "open" or "closed"))
         if pause_ends and pause_ends > pdk.now() then
@@ -126,7 +127,7 @@ function _M.new(pdk)
             explain(conf, r, pause_ends)
             return
         end
-        r.circuit = circuit
+        r.circuit = circuit -- the hooks `header` and `log` record the request's result in this circuit
         if not pause_ends then -- the circuit is closed
             return
         end
@@ -136,9 +137,10 @@ function _M.new(pdk)
         r.is_breaker_trial = pause_is_over and conf.store:add(circuit.trial_lock_key, true, conf.pause)
         if not r.is_breaker_trial then
             circuit.count_rejection()
-            r.breaker_retry_after = max(1, ceil(pause_ends - pdk.now()))
-            -- If the route has a response cache, the client can still get a cached response. The backend's ID is part of the cache key, so
-            -- r.backend must not be replaced. Instead, lack_backend() sets r.cache_only, which turns a cache miss into a 503.
+            r.breaker_retry_after = max(1, ceil(pause_ends - pdk.now())) -- the hook `header` sends this as Retry-After
+            -- If the route has a response cache, the client can still get a cached response. NO_BACKEND would prevent that, because the
+            -- backend's ID is part of the cache key. So keep the backend, and call lack_backend(). It sets r.cache_only and lets the
+            -- request go on: a cache hit is served, and a miss gets a 503.
             if r.cache then
                 return r:lack_backend("breaker-open", r.breaker_retry_after)
             end
@@ -147,8 +149,8 @@ function _M.new(pdk)
         end
     end
 
-    -- Report whether the request went to this circuit's backend. That is not so if the gateway has responded itself, if the request could
-    -- only be served from the cache, or if the request was given another backend later.
+    -- Report whether the request went to the backend of r.circuit. It did not in three cases: the gateway has responded itself, so that
+    -- r.forwarded is not set; the request could only use the cache; or the request was given another backend after the hook `choose`.
     local function reached_backend(r)
         return r.circuit and r.forwarded and not r.cache_only and r.circuit.backend_id == backend_of(r)
     end
@@ -181,8 +183,8 @@ function _M.new(pdk)
         release_trial_lock(conf, r)
     end
 
-    -- Handle a client that has disconnected before the response. That counts as a failure only if the hang detector's probe has found that
-    -- the endpoint hangs. Otherwise any client could open the breaker by aborting its requests.
+    -- Handle a client that has disconnected before the response. This alone must not count as a failure, or any client could open the
+    -- breaker by aborting its requests. It counts only if the endpoint has also ignored a probe from the load balancer's hang detector.
     function hooks.log(conf, r)
         local client_gave_up = not r.breaker_result_recorded and ngx.status == CLIENT_CLOSED
         if client_gave_up and reached_backend(r) and pdk.builtin.hang_detector:is_hung(r.circuit.backend_id, pdk.get) then

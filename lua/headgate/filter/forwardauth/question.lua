@@ -5,14 +5,15 @@ local buffer = require "string.buffer"
 local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
--- `head` builds the head of one HTTP request at a time: call begin, add the headers, and call finish.
+-- The "head" of an HTTP request is its request line and headers. This writer builds one head at a time: call head.begin, add the headers,
+-- and call head.finish.
 local head = http.head
 local huge, lower = math.huge, string.lower
 
 local _M = {}
 
--- These headers describe the original request or steer the gateway, so the client's values are dropped. http.DESCRIBING adds further
--- headers with which proxies describe the original request.
+-- These headers describe the original request or steer the gateway, so the client's values are dropped. http.DESCRIBING lists more headers
+-- that describe the original request.
 local GATEWAY_HEADERS = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -51,12 +52,12 @@ function _M.prepare(headers, server_is_backend)
         custom_writers = {}, -- the custom headers other than Host; write(buffer, r) expands the value
         dropped = DROPPED, -- the client's headers that are not copied
     }
-    if #headers > 0 then -- also drop each client header that has the name of a custom header
+    if #headers > 0 then -- also drop each client header that has the name of a custom header; the keys of `custom` serve as a set
         prepared.dropped = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS, custom)
     end
     for lower_name, header in pairs(custom) do
         if header.value ~= "" and lower_name == "host" then
-            prepared.host = template.compile(header.value) -- the caller uses host(r) to fill in request.host
+            prepared.host = template.compile(header.value) -- the caller of _M.head calls this function to get the subrequest's host
         elseif header.value ~= "" then
             table.insert(prepared.custom_writers, { name = header.name, write = template.writer(header.value) })
         end
@@ -94,7 +95,8 @@ local function add_default_headers(prepared, r)
     add_default(custom, "X-Real-IP", client_ip)
     add_default(custom, "X-Forwarded-For", client_ip)
     add_default(custom, "X-Forwarded-Host", host)
-    -- A server that is a backend of this gateway gets X-Forwarded-Proto with its ordinary requests, so it gets the header here too.
+    -- Send X-Forwarded-Proto only to a server that is a backend of this gateway, because such a server also gets the header with its
+    -- ordinary requests. For other servers, the empty value leaves the header out.
     add_default(custom, "X-Forwarded-Proto", prepared.server_is_backend and scheme or "")
     add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
@@ -102,10 +104,11 @@ end
 
 --- Write the head of the subrequest.
 -- @tparam table prepared the result of _M.prepare
--- @tparam table request method, target and host. If the subrequest goes through nginx's internal proxy, `through` is its destination.
+-- @tparam table subrequest has method, target and host. If the server's certificate must be verified, the subrequest takes a detour
+--   through an internal nginx server, which makes the TLS connection. subrequest.through then describes the authentication server.
 -- @treturn table the pieces of the request line and headers, for pdk.call
-function _M.head(prepared, request, r)
-    head.begin(request.method, request.target, request.host)
+function _M.head(prepared, subrequest, r)
+    head.begin(subrequest.method, subrequest.target, subrequest.host)
     head.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
     add_default_headers(prepared, r)
     local custom_writers = prepared.custom_writers
@@ -116,8 +119,8 @@ function _M.head(prepared, request, r)
             head.add(header.name, value_buffer)
         end
     end
-    if request.through then
-        http.direct(request.through) -- add the header that tells nginx where to send the call
+    if subrequest.through then
+        http.direct(subrequest.through) -- add the headers that tell the internal nginx server where to forward the subrequest
     end
     local pieces = head.finish()
     return pieces

@@ -1,9 +1,12 @@
 --- The filter that interprets nginx configuration snippets and headgate.io annotations. The daemon compiles both into a program
 -- (model.Rules in Go), so they need no change to nginx.conf.
 --
+-- A program consists of blocks, as nginx.conf does: a server block, a block for the Ingress's own paths, and location and `if` blocks.
+-- The code calls a block a `scope`.
+--
 -- The proxy calls the hook `build` once for a route's settings, `conf`. For a request `r`, it calls the hooks `first`, `prepare`, `limit`,
--- `access`, `choose` and `send`, in this order. Each of them can end the request by returning true. For the response, it calls `received`,
--- `header` and `log`. The hook `target` tells the proxy in advance which path `send` will set.
+-- `access`, `choose` and `send`, in this order. Each of them can end the request by returning true. For the response, it calls `error`
+-- (only for an error page), `received`, `header` and `log`. The hooks `target` and `refuses` only answer questions of the proxy.
 --
 -- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
@@ -23,19 +26,20 @@ local _M = { skippable = skippable }
 local EMPTY = {}
 local NOT_FOUND, UNAVAILABLE = 404, 503
 
---- Return the interpreter's state for a request, r.snippet, and create it if necessary. If the auth-url server has responded since the
--- last call, also set the variables that auth_request_set directives take from its response.
+--- Return the interpreter's state for a request, r.snippet, and create it if necessary.
 local function state_of(conf, r)
     local program = conf.program
     -- r.carried is the state from the previous route, if a rewrite has routed the request again.
     local state = r.snippet or r.carried or {
-        scope = program.paths, -- the current block, whose headers and limits apply; at first, the block for the Ingress's own paths
+        scope = program.paths, -- the block that the request is in, whose header rules and limits apply
         values = {}, -- the variables by name
         pending_access_lists = {}, -- the allow/deny lists of the entered blocks; the client must pass all of them
-        copied = 0, -- the total size of the variables that the request has read; a limit applies to it
+        copied = 0, -- the total bytes of the variables that the program has read; the request fails if this grows too large
         requested_path = r.path,
     }
     r.snippet = state
+    -- Once the auth-url server has responded, set the variables that auth_request_set directives take from its response. Do that only once
+    -- for each response.
     local auth_response = r.auth
     if auth_response and state.evaluated_auth_response ~= auth_response then
         state.evaluated_auth_response = auth_response
@@ -51,14 +55,14 @@ local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
     conf.has_error_pages = next(intercepts) ~= nil
-    -- hooks.first hands this set to the proxy, as r.intercepts. The proxy has only one such set per request, so the set must also include
-    -- the statuses of the annotation custom-http-errors, such as "404,503".
+    -- The proxy shows an error page only for the statuses in r.intercepts, and hooks.first stores this set there. The filter for the
+    -- annotation custom-http-errors depends on r.intercepts too, so add its statuses, such as "404,503".
     local error_pages = route.steps.error_pages or EMPTY
     for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The auth-url server may replace request headers such as Authorization; auth_url.copied lists them. The snippet must then see the new
-    -- values.
+    -- The auth-url server may replace request headers such as Authorization; auth_url.copied lists them. hooks.send discards the values
+    -- that were saved for these headers at the start of the request, so that the snippet sees the new values.
     conf.variables_replaced_by_auth = {}
     local auth = route.steps.auth or EMPTY
     local auth_url = auth.external or EMPTY
@@ -67,10 +71,10 @@ local function build(conf, route)
     end
 end
 
---- Return the header variables whose values are saved at the start of a request, as a map from the name to a function that reads it. Saving
--- is needed because later filters remove headers. For example, Basic authentication removes the Authorization header, but
--- $http_authorization must keep its value. A header that authentication itself sets, such as X-User, is not saved, because $http_x_user
--- must show the verified user and not the client's value.
+--- Return the header variables that hooks.first must save, as a map from the name to a function that reads the variable.
+-- Later filters may remove headers. For example, Basic authentication removes Authorization, but $http_authorization must keep its value.
+-- A header that authentication itself sets, such as X-User, is not saved: $http_x_user must show the verified user, and not what the
+-- client has sent.
 local function variables_to_save(conf, route)
     if not conf.variables_to_save then
         conf.variables_to_save = {}
@@ -84,7 +88,8 @@ local function variables_to_save(conf, route)
     return conf.variables_to_save
 end
 
---- Return the path and query from the snippet's proxy_pass directive, or nil.
+--- Return the path and query from the snippet's proxy_pass directive, or nil. This is also the hook `target`, with which the proxy asks in
+-- advance which path the backend will get.
 local function proxy_pass_target(_, r)
     local scope = r.snippet and r.snippet.scope or EMPTY
     local pool = r.route.pool
@@ -92,15 +97,16 @@ local function proxy_pass_target(_, r)
     if target:sub(1, 1) ~= "/" then
         return
     end
-    -- The backend must speak HTTP or HTTPS, and not gRPC, for example. `pool` names the route's pool of backend connections, and is nil for
-    -- plain HTTP.
+    -- Change the path only for a backend that speaks HTTP or HTTPS, and not for gRPC, for example. `pool` names the route's pool of backend
+    -- connections. It is nil for plain HTTP, and contains "https" for HTTPS.
     if not pool or pool:find("https", 1, true) then
         return text.encode(target, actions.UNSAFE_IN_URL) -- percent-encodes every byte that is not visible ASCII
     end
 end
 
---- To handle an ambiguous path, the router compares the access checks of the routes that the path could mean. It asks each filter to
--- describe its checks here. A snippet describes none, because they depend on the path. The router calls hooks.refuses instead.
+--- A path is "ambiguous" if a backend could read it differently from nginx, such as /admin;x as /admin. The router then compares the access
+-- checks of the routes for both readings, and calls this function to get a description of the filter's checks. A snippet returns none,
+-- because its rules depend on the path. The router asks hooks.refuses instead.
 function _M.checks() end
 
 function _M.new(pdk)
@@ -119,20 +125,23 @@ function _M.new(pdk)
         for name, read in pairs(variables_to_save(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
-        -- The proxy has removed forged headers or credentials. Blocking rules must still see them.
+        -- The proxy may have removed forged headers (r.removed) or credentials (r.withheld). A rule such as `if ($http_x_api_key = revoked)
+        -- { return 403; }` must still see them. begin() stores them in a second set of variables, state.original.
         local has_hidden_headers = r.removed or r.withheld
         if has_hidden_headers and not state.original then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
-        -- conf.restricts means that the program rejects some requests for this host. A client could avoid those rules if the backend trusts
-        -- X-Forwarded-Host, and that header named another host of this gateway. pin_host() resets the header in that case.
+        -- conf.restricts means that the program rejects some requests, so it is an access check. A client must not pass the checks of this
+        -- host, and then use X-Forwarded-Host to make the backend believe that the request is for another host of this gateway. pin_host()
+        -- resets the header in that case.
         if conf.restricts then
             r:pin_host()
         end
-        -- Save Authorization before basicauth removes it, because the request for an error page must authenticate again.
+        -- Serving an error page may restart the request on the page's route, where it must authenticate again. Save Authorization for that,
+        -- before Basic authentication removes it.
         state.authorization = conf.has_error_pages and get("http_authorization") or nil
         r.intercepts = conf.program.intercepts
-        r.fetches_error_page = state.fetches_error_page -- true if the request was routed again, to get an error page
+        r.fetches_error_page = state.fetches_error_page -- true if this is such a restarted request
         return flow.run_program(conf, r)
     end
 
@@ -142,13 +151,13 @@ function _M.new(pdk)
         headers.for_each_rule(r, r.snippet.scope, "input", headers.set_input_header)
     end
 
-    -- Report, without side effects, whether the program would reject `r`. The router asks this for other ways in which a backend might
-    -- interpret an ambiguous path.
+    -- Report, without side effects, whether the program would reject `r`. For an ambiguous path, the router asks this with each of the
+    -- other readings of the path.
     function hooks.refuses(conf, r)
         return dry_run.refuses(flow.run_program, conf, r, pdk.trusts_headers)
     end
 
-    -- A path may exist only for its rules, and have no backend. Reject a request to which no rule has responded.
+    -- A path may exist only for its rules, such as `return`, and have no backend. If the request gets this far, no rule has responded.
     function hooks.choose(conf, r)
         if conf.noBackend then
             r:note("no rule answers the request, and the path has no backend")
@@ -194,7 +203,8 @@ function _M.new(pdk)
     -- Apply the response header rules. Unlike `received`, this also runs for responses that the gateway generates.
     function hooks.header(conf, r)
         local state = state_of(conf, r)
-        -- If a backend has successfully served an error page, send it with the status that the error_page rule has chosen.
+        -- A backend serves an error page with a status such as 200. Replace that with the status that the error_page rule has chosen.
+        -- The page comes either from this route's backend, after a restart of the request, or directly from another route's backend.
         local page_from_this_route = r.fetches_error_page and r.forwarded -- `forwarded`: the request went to a backend
         local page_from_backend = page_from_this_route or state.error_page_from_other_backend
         if state.error_page_status and page_from_backend and ngx.status < 300 then

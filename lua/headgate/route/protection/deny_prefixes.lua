@@ -1,9 +1,11 @@
---- Matches deny prefixes. A deny prefix makes a route reject requests that it would otherwise serve, because another rule protects
--- their path. For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
+--- Matches deny prefixes, which keep a protected path from becoming public when its own rule cannot be served.
+-- For example, there is a public rule for "/", and a rule for "/admin" with a login. If the second rule is dropped, for example because it
+-- loses a conflict, requests for "/admin" match the public route. So that route gets the deny prefix "/admin", and rejects them.
 -- The daemon computes the list (model.Closing in Go, route.closings here).
 --
 -- A deny prefix has a `type` and a `path` like a routing rule, so it can also be a regex. Its list `except` holds rules of the same
--- form for the requests that it lets pass, such as "/admin/public". `matcher` gives access to the current request.
+-- form for the requests that it lets pass, such as "/admin/public". `matcher` reads the current request: matcher.get returns an nginx
+-- variable, and matcher.re_find runs a regex.
 local conditions = require "headgate.route.matching.conditions"
 local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
@@ -15,9 +17,11 @@ local ipairs, tonumber = ipairs, tonumber
 
 local _M = {}
 
-local DEFAULT_READING = {} -- A "reading" is one interpretation of the URL. This one is nginx's; see _M.find.
+-- A backend may interpret a URL differently from nginx, for example by ignoring letter case. Each interpretation is called a "reading",
+-- and this one is nginx's. _M.find describes the fields.
+local DEFAULT_READING = {}
 local STAR, LETTER_U = byte("*"), byte("u")
--- These options make a regex ignore letter case. The regex of a Gateway API route switches that off again with "(?-i)".
+-- These options make a regex ignore letter case, as Ingress paths require. The regex of a Gateway API route has "(?-i)" to undo that.
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
 --- Prepare the deny prefixes of a route. Each gets two more fields:
@@ -81,7 +85,7 @@ end
 
 -- Report whether a deny prefix rejects the request: its port, hostname and path match, and none of its exceptions does.
 local function applies(matcher, deny_prefix, path, reading)
-    local match = reading.loose and matches_loosely or matches
+    local matches_in_reading = reading.loose and matches_loosely or matches
     -- A deny prefix may be limited to one port or hostname. If the request's port is unknown, it applies (fail closed).
     if deny_prefix.port then
         local port = port_of(matcher.get)
@@ -95,11 +99,11 @@ local function applies(matcher, deny_prefix, path, reading)
             return false
         end
     end
-    if not match(matcher, deny_prefix, path) then
+    if not matches_in_reading(matcher, deny_prefix, path) then
         return false
     end
     for _, exception in ipairs(deny_prefix.except) do
-        if match(matcher, exception, path) then
+        if matches_in_reading(matcher, exception, path) then
             return false
         end
     end

@@ -1,14 +1,14 @@
 --- Reads the cookie of a sticky session from requests, and writes its Set-Cookie header (RFC 6265 section 4.1).
--- The cookie carries a session key, which determines the client's endpoint. A key that a client has sent is never sent back.
--- The cookie's value has one of three formats:
+-- The cookie carries a session key, which determines the client's endpoint. Only keys that headgate has generated are written, so text from
+-- a client never reaches Set-Cookie. The cookie's value has one of three formats:
 --
 --   <key>                         headgate's format
---   ~<mark><key>                  headgate's format for a canary. A canary uses the same cookie name as the main upstream, so a
---                                 mark of 8 characters tells which of the two upstreams the session belongs to.
---   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
+--   ~<mark><key>                  headgate's format for a canary, which is a second upstream that gets a part of a route's traffic. Both
+--                                 upstreams use the same cookie name, so the canary marks its values with 8 characters of its own.
+--   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if deps.compatible is set (see _M.new).
 
--- A span is a view of nginx's memory that has the methods of a string, but needs no copy. self.get(variable) reads an nginx variable. If it
--- gets without_copy as its second argument, it may return a span instead of a string.
+-- self.get(variable) reads an nginx variable as a Lua string. self.get(variable, without_copy) may return a "span" instead, which is a view
+-- of nginx's memory with the methods of a string. That is faster for long values.
 local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
@@ -31,7 +31,7 @@ local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 --   expires, maxAge  its lifetime in seconds, for the attributes of these names
 --   conditionalNone  true leaves out SameSite=None for browsers that mishandle it
 --   mark             only set for a canary
---   port             the backend's port as the Ingress writes it, if that differs from the port in the upstream's ID
+--   port             the name of the backend's port, such as "http", if the Ingress names the port instead of giving its number
 -- @tparam table deps
 --   get         reads an nginx variable; see variable.lua
 --   ngx         the ngx API (var, time, http_time and md5)
@@ -60,8 +60,9 @@ local function ingress_nginx_suffix(self)
     return self.cached_suffix
 end
 
---- Report whether a cookie value is in ingress-nginx's format and belongs to this upstream.
--- @tparam table upstream an upstream of the load balancer. If it uses a sticky cookie, upstream.affinity.jar is its cookie jar.
+--- Report whether a cookie value is in ingress-nginx's format and belongs to the given upstream. The canary filter uses this to keep a
+-- session with the upstream that has started it.
+-- @tparam table upstream an upstream of the load balancer. If it uses a sticky cookie, upstream.affinity.jar is its result of _M.new.
 function _M.is_for(upstream, value)
     local jar = upstream.affinity and upstream.affinity.jar
     local separator = jar and value:find("|", 1, true)
@@ -74,7 +75,7 @@ function _M.mark_of(value)
 end
 
 --- Read the session key from the request's cookie. If there are several such cookies, nginx uses the first.
--- @return a string or span (ffi/span.lua); nil if the cookie is missing, is too long, or belongs to another upstream
+-- @return a string or span (ffi/span.lua); nil if the cookie is missing, is too long, or does not have this upstream's mark
 -- @treturn boolean|nil true if the cookie was in ingress-nginx's format
 function _M:read()
     local value = self.get(self.variable, without_copy)
@@ -82,7 +83,7 @@ function _M:read()
         return
     end
     local separator = value:find("|", 1, true)
-    if separator then
+    if separator then -- ingress-nginx's format: return the key, without checking the hash after it
         return value:sub(1, separator - 1), true
     end
     -- A canary accepts only values with its own mark. The main upstream's mark is nil, so it accepts only values without a mark.
@@ -126,7 +127,7 @@ end
 
 --- Return the cookie's Path. An invalid path becomes "/", because ";" or a control character would end the attribute.
 local function cookie_path(self)
-    -- Without a configured path, use the one that the router has stored for the request's route.
+    -- Without a configured path, use the path of the request's routing rule, which the router has stored in $headgate_cookie_path.
     local path = self.settings.path or self.get("headgate_cookie_path")
     if not path or sub(path, 1, 1) ~= "/" or find(path, "[%c;\127-\255]") then
         return "/"

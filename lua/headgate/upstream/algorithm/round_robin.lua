@@ -1,6 +1,9 @@
 --- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
--- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.balances), chooses the
--- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
+-- weights 5, 1 and 1, the picks are a a b a c a a. To get that order, each peer has a running number, its "balance". A pick adds every
+-- peer's weight to its balance, chooses the peer with the highest balance, and subtracts the sum of the weights from that balance.
+-- If all weights are equal, no balances are needed, and the peers simply take turns.
+--
+-- Whenever the peers change, a new instance replaces the old one, and continues where the old one has stopped.
 
 -- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the request whose state is `ctx`.
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -11,13 +14,13 @@ local mt = { __index = _M }
 
 -- Smooth round robin scans all peers for each request. An upstream with more weighted peers than this uses weighted random instead.
 local MAX_WEIGHTED = 256
--- Instances inherit these defaults, which saves memory in the common case without weights.
+-- The defaults of self.random and self.weighted. Instances inherit them through the metatable, which saves memory in the common case.
 _M.random = math.random
 _M.weighted = false
 
---- Find where the round continues in a new list of peers, and return the new value of self.last. That is the new index of the peer
--- that `previous` picked last. If that peer is gone, it is the index of the nearest peer before it that remains. This works because
--- the peers keep their order from one list to the next.
+--- Return the value of self.last for a new instance, so that it continues the round of the instance `previous`. For example, the old peers
+-- are a b c d, and c was picked last. If the new peers are a b d, this returns 2, the index of b, so d is picked next.
+-- This works because the peers keep their order from one list to the next.
 local function resume_position(peers, previous)
     local index_by_address = {}
     for i, peer in ipairs(peers) do
@@ -52,7 +55,8 @@ function _M.new(peers, previous, options)
     end
     if weighted then
         local previous_balances = previous and previous.balances or {}
-        -- Scale the balances: if the total weight falls from 100 to 10, a balance of -50 becomes -5.
+        -- Carry the balances over by address, and scale them to the new weights. If the total weight falls from 100 to 10, a balance of
+        -- -50 becomes -5.
         local scale = 0
         if previous and previous.total then
             scale = total / previous.total
@@ -70,8 +74,8 @@ function _M.new(peers, previous, options)
     return setmetatable(self, mt)
 end
 
---- Pick the next eligible peer. A peer that has just been added may be in slow start. It then has a peer.share between 0 and 1, and
--- takes its turn only with that probability.
+--- Pick the next eligible peer. A peer in slow start, such as one that has just been added, must get less traffic than the others.
+-- It has a peer.share between 0 and 1, and takes its turn only with that probability. For all other peers, `share` is nil.
 local function pick_unweighted(self, ctx, ignore_slow_start)
     local peers, n, random = self.peers, #self.peers, self.random
     local index = self.last
@@ -90,13 +94,13 @@ end
 
 local function pick_weighted(self, ctx)
     local peers, balances = self.peers, self.balances
-    local total = 0
+    local eligible_weight = 0
     local best
     for i = 1, #peers do
         local peer = peers[i]
         if eligible(peer, ctx) then
             local address, weight = peer.address, peer.weight * (peer.share or 1)
-            total = total + weight
+            eligible_weight = eligible_weight + weight
             balances[address] = balances[address] + weight
             if not best or balances[address] > balances[best.address] then
                 best = peer
@@ -104,7 +108,7 @@ local function pick_weighted(self, ctx)
         end
     end
     if best then
-        balances[best.address] = balances[best.address] - total
+        balances[best.address] = balances[best.address] - eligible_weight
     end
     return best
 end

@@ -1,11 +1,13 @@
 --- Applies a route's backend policy (timeouts, retries, session persistence and TLS) to each try of a request.
--- nginx cannot wait between its own retries. So for a retry with back-off, the failed try ends in an error_page location,
--- which calls retry() to wait, and then proxies the request again. A "peer" is an endpoint of the upstream.
+-- A "peer" is an endpoint of the upstream, and "the balancer" is upstream/balancer.lua, which picks a peer for each try.
+--
+-- nginx cannot wait between its own retries, but a policy may ask for a back-off. So a try that may be retried is made to end in an error.
+-- nginx then goes to an error_page location, which calls retry() to wait, and then proxies the request again.
 --
 -- A request calls begin() or secure() once, balance() before each try, retry() after a try that ended in error_page, and finish() at
 -- its end. For example, with one retry on status 503:
 --
---   1. balance() passes the status 503 to our hooks in nginx's C code (ffi/hooks.lua), and the balancer picks peer A.
+--   1. balance() passes the status 503 to the "hooks", our callbacks inside nginx's proxy code (ffi/hooks.lua). The balancer picks peer A.
 --   2. A responds with 503. The hooks discard the response, and nginx goes to the error_page location.
 --   3. retry() counts the failure of A, and sleeps for the back-off.
 --   4. nginx proxies the request again, as if it were new. balance() runs again, and makes the balancer avoid A.
@@ -14,8 +16,8 @@ local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
 -- The nginx variable $headgate_peer names the peer of the current try, such as "10.0.0.1:80", so that the log phase can count the try's
--- result for that peer. The balancer appends this suffix when it gives up. The suffix tells the log phase that the failure has already been
--- counted.
+-- result for that peer. If the variable ends in this suffix, "-", the failure has already been counted, and must not be counted again.
+-- The balancer appends the suffix when it gives up, and retry() appends it for the duration of a back-off.
 local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
@@ -52,7 +54,8 @@ end
 --   now          function() returns monotonic seconds
 --   random       math.random
 --   closed       function() reports whether the client has disconnected; see ffi/connection.lua
--- @treturn table the functions below, and `used`, which becomes true when the first request has a policy
+-- @treturn table the functions below, and the flag `used`. The flag is false until this worker has seen a request with a policy, and the
+--   balancer skips balance() until then.
 function _M.new(deps)
     local ngx, get, request_key, now = deps.ngx, deps.get, deps.place, deps.now
     local policies = {} -- by request key
@@ -76,17 +79,18 @@ function _M.new(deps)
     --   backoff     the seconds to wait before a retry
     --   codes       the response statuses that cause a retry
     --   streamed    true if the request body can be sent only once
-    --   session     the route's session settings
-    --   session_peer_name  the peer's name from the request's session token
+    --   session     the route's settings for sticky sessions
+    --   session_peer_name  identifies the peer of the client's session; it comes from the session token, which is a cookie or a header
+    --   tls         the TLS settings for the backend, if the caller has already looked them up; see secure()
     --   request     the filters' request object, for custom error pages
     -- This module adds further fields to the table, to keep the request's state from one try to the next.
     function self.begin(policy)
-        self.finish() -- releases any earlier policy with the same request key
+        self.finish() -- a request key is a reused memory address, so release any policy that is still stored under it
         self.used = true
         policies[request_key()] = policy
     end
 
-    --- Share the parent request's policy with a subrequest.
+    --- Let a subrequest use the policy of its parent request. The response cache needs this to refresh an entry in the background.
     function self.share_policy(parent_key, subrequest_key)
         policies[subrequest_key] = policies[parent_key]
     end
@@ -105,7 +109,8 @@ function _M.new(deps)
             return nil
         end
         policy = policy or {}
-        -- HTTP/1 and HTTP/2 cannot share connections, so they lease their pools under different names.
+        -- A pool is leased to an "owner", which is one combination of TLS settings and protocol. HTTP/1 and HTTP/2 count as different
+        -- owners, because they cannot share connections.
         local owner = http2 and name .. " h2" or name
         policy.lease = tls_pools:take(owner, upstream.runtime) -- upstream.runtime holds the upstream's peers and their health
         policy.tls = tls
@@ -118,18 +123,19 @@ function _M.new(deps)
         native.hooks().lift_deadline(deps.get_request())
     end
 
-    -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
+    -- Return the peer of the policy's session if it is available. Otherwise let the upstream pick one. The upstream may have an affinity of
+    -- its own, such as by client IP, which is independent of the policy's session.
     -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
         local session_peer = policy.session_peer_name
             and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
-        ctx.any = false -- do not pick blocked peers, such as ejected ones
+        ctx.any = false -- do not pick "blocked" peers, which are ejected, down or at their concurrency limit
         local peer
         -- resumable() reports whether the session's peer is available and has not failed this request yet.
         if session_peer and resumable(session_peer, ctx.tried) then
             peer = session_peer
         end
-        -- With several clusters, a tester may ask for a specific cluster. A session in another cluster is then not resumed.
+        -- If the upstream spans several clusters, a test request may ask for a specific cluster. Do not resume a session in another one.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
@@ -138,16 +144,16 @@ function _M.new(deps)
         elseif not peer then
             peer = pick_by_algorithm(upstream, ctx)
         end
-        -- Start a new session if another peer was picked, unless the session's peer is merely at its concurrency limit (`full`).
-        -- The filter that owns the policy then gives the client a token for new_peer.
+        -- If the client has no session yet, or another peer was picked, start a new session: the filter that owns the policy reads
+        -- policy.new_peer, and gives the client a token for it. But keep a session whose peer is merely at its concurrency limit (`full`).
         local session_peer_is_full = session_peer and session_peer.full
         local starts_session = policy.session and peer ~= session_peer and not session_peer_is_full
         policy.new_peer = starts_session and peer
         return peer
     end
 
-    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a wrapper that
-    -- inherits all fields of the upstream, but has this picker as its affinity.
+    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a wrapper in place of
+    -- the upstream. wrapper.affinity is this picker, wrapper.upstream is the real upstream, and all other fields are inherited from it.
     local picker = {}
     function picker.pick(_, wrapper, ctx, pick_by_algorithm)
         local policy = policies[request_key()]
@@ -191,8 +197,10 @@ function _M.new(deps)
         if policy.codes and policy.retries > 0 and not policy.streamed then
             codes = policy.codes
         end
+        -- Test policy.codes here, and not `codes`. On the last try, `codes` is nil, and the hooks must be called to forget the statuses of
+        -- the previous try.
         if seconds == huge and not policy.codes and not policy.tls then
-            return -- The hooks have nothing to do for this try.
+            return -- The policy uses nothing that needs the hooks.
         end
         local timeout_ms = 0 -- no timeout
         if seconds < huge then
@@ -217,15 +225,15 @@ function _M.new(deps)
     -- @tparam string|nil failure how the last try failed, as ngx.balancer reports it; nil if this is nginx's first try
     -- @tparam boolean|nil was_stale_connection whether the last try failed on a keepalive connection that the peer had closed
     -- @treturn table the upstream to pick from
-    -- @treturn boolean|nil true if the balancer must give up, because only retry() may repeat the failed try
+    -- @treturn boolean|nil true if the balancer must give up. nginx then goes to the error_page location, where retry() takes over.
     function self.balance(upstream, failure, was_stale_connection)
         local policy = policies[request_key()]
         if not policy then
             return upstream
         end
-        policy.runtime = upstream.runtime -- the upstream's health state, in which retry() records a failure
-        -- After a failure, nginx would retry at once. If the request has reached the peer, leave the retry to retry() instead, which
-        -- applies the back-off and the route's number of retries.
+        policy.runtime = upstream.runtime -- retry() records a failure in it, and takes it as the sign that the balancer has run
+        -- With a failure, nginx is about to retry at once. If the request has reached the peer, stop that retry, and leave the decision to
+        -- retry(), which applies the back-off and the route's number of retries.
         -- The exception is a sticky session on a stale keepalive connection. Its peer is fine, but retry() would choose another one.
         local must_keep_peer = was_stale_connection and (policy.session_peer_name or is_sticky(upstream))
         local retries_with_backoff = failure and policy.retries and request_was_sent()
@@ -263,7 +271,7 @@ function _M.new(deps)
     end
 
     --- Count a failed try against its peer, unless the balancer has already done so.
-    -- @treturn string the new value for $headgate_peer, which no longer names the peer (upstream/runtime/requests.lua)
+    -- @treturn string the new value for $headgate_peer. It has no peer address and no suffix, because the try is over.
     local function record_failure(policy, status)
         local peer_variable = get("headgate_peer") or ""
         local already_counted = peer_variable:sub(-1) == FAILURE_COUNTED_SUFFIX

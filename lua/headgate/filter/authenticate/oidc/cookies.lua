@@ -11,13 +11,13 @@ local _M = {}
 local MAX_COOKIE_BYTES = 4096
 local MAX_PART_BYTES = 4000
 local MAX_PARTS = 4
--- MAX_PARTS cookies can hold this many bytes, even with the longest cookie name.
+-- The limit for a whole value. It fits into MAX_PARTS cookies, even with the longest cookie name.
 local MAX_VALUE_BYTES = 15000
 -- All cookies of a request share one header line. This many bytes of it are reserved for the application's cookies.
 local RESERVED_BYTES = 2048
--- How many unfinished logins a browser can have on one host.
+-- A login "attempt" lasts while the browser is at the identity provider. A browser can have this many of them on one host.
 local MAX_OPEN_ATTEMPTS = 32
--- Clients are hashed onto this many counters, which hand out the attempt IDs.
+-- Each attempt gets an ID from a counter (see next_attempt_id). To bound the memory, all clients are hashed onto this many counters.
 local ATTEMPT_COUNTERS = 1024
 -- The Max-Age with which a cookie is deleted.
 local EXPIRE_NOW = 0
@@ -43,8 +43,8 @@ function _M.name(spec, r)
 end
 
 -- Return the Cookie header as the client sent it. The proxy may already have removed the session cookies from the request, to hide them
--- from the backend. In that case, r.sent_cookies has the original header. It can be an FFI object that points into nginx's memory, which
--- tostring() converts.
+-- from the backend. In that case, r.sent_cookies has the original header. tostring() is needed because it may be an FFI view of nginx's
+-- memory instead of a string.
 local function cookie_header(r)
     return r.sent_cookies and tostring(r.sent_cookies) or r.get("http_cookie")
 end

@@ -4,7 +4,7 @@
 --   claims                   the merged claims
 --   extra_claim_names        the set of claims that did not come from the ID token
 --   userinfo_rejected_since  the time since which userinfo has been rejecting the calls, or nil
---   should_retry_userinfo    true if userinfo has failed and should be called again soon
+--   should_retry_userinfo    true if userinfo has failed. The caller then schedules the session's next refresh early.
 --
 -- Errors are returned as a `failure` table. It has the message `why`, and `temporary` is true if a later attempt may succeed.
 -- `conf` is a policy's OIDC configuration, and `r` is the request.
@@ -58,8 +58,8 @@ local function split_claims(session)
     return from_id_token, extra_claims
 end
 
---- Add claims to a user, without overwriting existing ones.
--- @tparam string|nil email the address that the source of these claims has named, and to which its email_verified therefore refers
+--- Add the claims from the access token or from userinfo to a user, without overwriting existing ones.
+-- @tparam string|nil email the address to which claims.email_verified refers; nil if it is unknown
 -- @treturn boolean whether any claim was added
 local function add_extra_claims(user, claims, email)
     -- Suppose that the ID token names boss@a.test, and userinfo says that ann@a.test is verified. The ID token's address wins, so
@@ -78,8 +78,9 @@ local function add_extra_claims(user, claims, email)
     return added
 end
 
---- Reuse the previous session's extra claims after the userinfo call has failed. During an outage (such as a timeout or a 503), the
--- claims are kept until it ends. If the endpoint rejects the call (such as with a 401), they are kept for USERINFO_GRACE_SECONDS.
+--- The userinfo call has failed, so copy the extra claims from the user's existing session instead. During an outage (such as a timeout or
+-- a 503), this works for as long as the outage lasts. If the endpoint rejects the calls (such as with a 401), it works only for
+-- USERINFO_GRACE_SECONDS. After that, the user loses these claims.
 -- @tparam table previous the user's existing session
 local function keep_previous_claims(user, previous, failure)
     local rejected_since = previous.doubted -- the session cookie stores userinfo_rejected_since under this name
@@ -112,6 +113,7 @@ function _M.new(providers)
         if type(token) ~= "string" or token == "" then
             return nil, { why = "the ID token is missing" }
         end
+        -- The last argument supplies conf.failures, the store with which providers.verify rate-limits clients that send invalid tokens.
         local token_claims, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
         if not token_claims then
             -- The status is 401 for a bad token, and 429 or 503 if the token could not be checked. An unknown signing key also gives
@@ -139,7 +141,6 @@ function _M.new(providers)
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
     -- That token is addressed to some API and not to this client, so its audience is not checked. Its azp and sub must match, if present.
     local function add_access_token_claims(conf, provider, r, token, user)
-        -- providers.verify rate-limits clients that send invalid tokens, and counts those tokens in conf.failures.
         local options = { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN }
         local token_claims = providers.verify(provider, token, ANY_AUDIENCE, r, options)
         if not token_claims then -- the token is not a valid JWT
@@ -164,8 +165,7 @@ function _M.new(providers)
             method = "GET", headers = { authorization = "Bearer " .. token },
             timeout = CALL_TIMEOUT,
         })
-        -- of_userinfo returns a temporary failure if the provider is down. It returns nil if the provider is up, even if it rejects the
-        -- call.
+        -- of_userinfo only detects an outage, and returns it as a temporary failure. A rejection, such as a 401, is handled further down.
         local failure = outage.of_userinfo(response, err)
         if failure then
             return nil, failure
@@ -215,16 +215,19 @@ function _M.new(providers)
 
     --- Collect the user's claims. This function yields.
     -- @tparam table tokens the response of the token endpoint
-    -- @tparam table previous the state before these tokens. For an existing session, it has the session's fields, such as `claims`.
-    --   If the tokens come from a browser redirect, as in a new login, it has the `nonce` of that redirect.
+    -- @tparam table previous depends on where the tokens come from:
+    --   a refresh token                              the existing session, with its `claims`
+    --   a browser redirect for a new login           only the `nonce` of that redirect, and no `claims`
+    --   a browser redirect for an existing session   the session, plus the `nonce`
     -- @return the user; or nil and a failure
     function self.read(conf, provider, r, tokens, previous)
         local user = { extra_claim_names = {} }
         local failure
         local is_refresh = not previous.nonce
         if is_refresh and not tokens.id_token then -- a refresh response may omit the ID token
-            user.claims = split_claims(previous) -- keep the claims of the old ID token
+            user.claims = split_claims(previous) -- the first result: the claims of the old ID token
         else
+            -- The new ID token must match previous.nonce, and name the same user as previous.claims.
             user.claims, failure = verify_id_token(conf, provider, r, tokens.id_token, previous)
         end
         if failure then
@@ -233,8 +236,7 @@ function _M.new(providers)
         if conf.accessTokenClaims then
             add_access_token_claims(conf, provider, r, tokens.access_token, user)
         end
-        -- The access token goes into the Authorization header, so skip userinfo if the token has any character outside visible ASCII (! to
-        -- ~).
+        -- The access token goes into an Authorization header, so skip userinfo unless the token consists of visible ASCII characters.
         if provider.userinfo and not tokens.access_token:find("[^!-~]") then
             failure = add_userinfo(conf, provider, r, tokens.access_token, user, previous)
         end

@@ -8,6 +8,7 @@
 -- the cookie. The first request gets version 2 from the provider, and stores it in the dict under a key for version 1. The other nine
 -- requests do not call the provider.
 --
+-- A session has two refresh times. session.late is the deadline, up to which this version is valid. session.due is a little earlier.
 -- `conf` is a policy's OIDC configuration, and `r` is the request.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
@@ -32,16 +33,16 @@ local MAX_VERSIONS_BEHIND = 8
 --   client: the OAuth client (client.lua)
 --   dict: a dict that all workers share
 --   group: sends entries to the other gateway hosts; nil on a single host
---   proxy: the name of this proxy
---   defer(cleanup): returns a function that runs cleanup, which also runs if the request is aborted
+--   proxy: the name of this host's proxy. Each version of a session records in session.proxy which proxy has created it.
+--   defer(cleanup): makes sure that cleanup runs once, at the latest when the request ends. It returns a function that runs it earlier.
 -- @treturn table due(session) and renew(conf, r, session)
 function _M.new(deps)
     local client, dict = deps.client, deps.dict
     local self = {}
 
-    --- Return the time at which this proxy refreshes a session. The lock covers only one gateway host, so the hosts take turns by time.
-    -- For example, with a refresh interval of 300 seconds, the proxy that created this version refreshes it after 225 seconds
-    -- (session.due). All other proxies wait for the full 300 seconds (session.late).
+    --- Return the time at which this proxy refreshes a session. The lock covers only one gateway host, so it cannot keep two hosts from
+    -- using the same refresh token. Instead, one host gets a head start. For example, with a refresh interval of 300 seconds, the proxy
+    -- that created this version refreshes it after 225 seconds (session.due). All others wait for the full 300 seconds (session.late).
     function self.due(session)
         if not session.token then
             return math.huge
@@ -68,7 +69,8 @@ function _M.new(deps)
         -- invalid_grant is routine: the refresh token has expired or was revoked.
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a session is not refreshed: ", failure.why)
-        -- The provider has issued new tokens, but they cannot be verified right now. Keep the old claims, and try again soon.
+        -- The provider has issued new tokens, but they cannot be verified right now. The new refresh token must not be lost. So make a next
+        -- version from the old claims and the new refresh token, and refresh that version soon.
         if tokens and failure.temporary and type(tokens.refresh_token) == "string" then
             session.token = tokens.refresh_token -- the old token is no longer valid
             return client.schedule(session, RETRY_SECONDS) -- returns the session, with new times in `due` and `late`
@@ -77,10 +79,10 @@ function _M.new(deps)
     end
 
     --- Refresh a session while this request holds the lock, and share the result with other requests and other gateway hosts.
-    -- `key` is the dict's key for the old version. associated_data is needed to decrypt the stored result; see next_version.
+    -- The result is stored in the dict under `key`, where it replaces the lock. A new version is encrypted with associated_data first.
     -- @return the next version of the session, ENDED or POSTPONED
     local function refresh_and_share(conf, provider, r, session, key, associated_data)
-        local unlock = deps.defer(function()
+        local run_cleanup_now = deps.defer(function()
             if dict:get(key) == IN_PROGRESS then -- the request has ended without a result
                 dict:delete(key)
             end
@@ -90,7 +92,7 @@ function _M.new(deps)
         local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
         local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
         dict:set(key, encrypted_session or result, ttl)
-        unlock() -- This deletes nothing, because the result has replaced the lock. It only ends the deferred cleanup.
+        run_cleanup_now() -- This deletes nothing, because the result has replaced the lock. It only keeps the cleanup from running later.
         if encrypted_session and deps.group then
             deps.group:copy("LOGIN", key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
         end
@@ -100,8 +102,8 @@ function _M.new(deps)
     --- Refresh a session, or use the result of another request that has started first.
     -- @return the next version of the session, ENDED or POSTPONED
     local function next_version(conf, r, session)
-        -- The stored result is encrypted with the old refresh token as associated data. So only a request that has the old cookie can
-        -- decrypt it, and the dict exposes no credentials.
+        -- The next version is stored encrypted, so that the dict exposes no credentials. Decrypting it takes the same associated data (as
+        -- in AEAD), which includes the old refresh token. So only a request that has the old cookie can read the next version.
         local associated_data = sessions.associated_data(conf, r, "after " .. session.token, session.domain)
         -- session.late changes with each refresh, so it identifies the version.
         local key = "oidc next " .. session.id .. " " .. session.late
@@ -113,7 +115,7 @@ function _M.new(deps)
                 return refresh_and_share(conf, provider, r, session, key, associated_data)
             end
         end
-        -- Use the result of the request that holds the lock.
+        -- Either another request has taken the lock, or the provider is down. Wait for the other request's result, if there is one.
         local stored = dict:get(key)
         while stored == IN_PROGRESS do
             if ngx.now() < session.late then
@@ -132,7 +134,7 @@ function _M.new(deps)
     -- @treturn table|nil the refreshed session; the old session while the provider is down; nil if the provider has ended it
     function self.renew(conf, r, session)
         local changed = false
-        -- The next version may itself be due, so continue until one is current.
+        -- A cookie can be several versions behind, so its next version may be due too. Continue until a version is not due.
         for _ = 1, MAX_VERSIONS_BEHIND do
             local result = next_version(conf, r, session)
             if result == ENDED then
