@@ -1,7 +1,8 @@
 --- Applies configuration updates to nginx's shared dicts. The updates come from the daemon, or from a log on disk when nginx starts.
 --
 -- The state dict stores each object in two entries: a body with the serialized object, and a pointer from the object's name to the
--- hash of that body. An update is a sequence of records, in an order that never leaves a pointer without its body.
+-- hash of that body. An update is a sequence of records, and its REVISION record is "the commit". Bodies and pointers are written before
+-- the commit, and removed only after it. So a pointer is never left without its body.
 -- For example, this update changes the host shop.test and removes the host old.test:
 --
 --   BODY      <new hash>      <object>     stores the object under "body/<new hash>"
@@ -89,10 +90,11 @@ local function drop_body(self, hash)
     self.dict:delete("body/" .. hash)
 end
 
---- Call change_dict(self, records), store the updated checksum, and return the results of the call.
+--- Call change_dict(self, records), which changes the dict and sums up the effect on the checksum in self.checksum_delta. Then store the
+-- updated checksum, even if the call has failed halfway, and return the results of the call.
 local function with_checksum(self, change_dict, records)
-    -- take() returns the stored checksum and deletes it, so that a crash cannot leave a wrong value. It returns nil if the
-    -- checksum is unknown, and the checksum then stays unknown.
+    -- take() returns the stored checksum and deletes it. A crash during the change then leaves no checksum, instead of a wrong one. If
+    -- there is none to begin with, take() returns nil, and none is written.
     local sum = checksum.take(self.dict, self.meta)
     self.checksum_delta = 0
     local ok, error_code, err = change_dict(self, records)
@@ -148,7 +150,7 @@ operations[record.POINTER] = function(self, key, hash)
         return nil, OUT_OF_MEMORY, err
     end
     adjust_checksum_for_pointer(self, ADDED, key, hash)
-    preload_list.add(self.meta, key) -- maintains the list of certificates that workers load in advance
+    preload_list.add(self.meta, key) -- If the pointer is a certificate's, this lists it for the workers to load in advance.
     self.has_set_pointer = true
     return true
 end

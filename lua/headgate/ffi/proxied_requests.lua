@@ -4,6 +4,10 @@
 -- The module reads nginx's C structs through the FFI. It finds the connections in nginx's tree of timers, which is sorted by deadline:
 -- a connection that waits for a peer has a timer for its timeout, and so does an idle keepalive connection.
 --
+-- A "request key" is a request's memory address as a Lua number. Callers can keep a key across a yield, but the request behind it may be
+-- freed. So a caller first passes its keys to list_waiting(), which returns those that are still valid. request_at() then turns a valid key
+-- into the `request` that the other functions take.
+--
 -- Several functions return their result through a local variable, to avoid a tail call that LuaJIT cannot compile.
 local bit = require "bit"
 local ffi = require "ffi"
@@ -12,7 +16,9 @@ local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
-local fits = layout.fits -- tells for each group of C declarations, such as "upstream", whether it matches the running nginx
+-- For each group of C declarations, whether it matches the running nginx, and so may be used. This file needs three groups: `upstream` for
+-- requests to peers, `variable` for nginx variables, and `overload`, which is named after another feature, for the flags of a connection.
+local fits = layout.fits
 
 local _M = {}
 
@@ -47,7 +53,7 @@ local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- nginx packs the length and the flags of a variable's value into one integer.
 local VALUE_LENGTH_MASK, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
---- Convert a request key, which is the request's memory address as a Lua number, to a pointer. The key must come from list_waiting().
+--- Convert a request key to a pointer. The key must come from list_waiting(), without a yield in between.
 function _M.request_at(request_key)
     local request = cast(REQUEST, request_key)
     return request
@@ -58,7 +64,8 @@ local function connection_of(node)
     -- The tree node is embedded in an event as its field `timer`. Subtracting the field's offset gives the address of the event.
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
-    -- Other timers keep something else in event.data. A real connection points back to the event.
+    -- Not every timer belongs to a connection, so event.data may be something else, even a small number. First rule out such a number. Then
+    -- check that the supposed connection points back to the event, as a real one does.
     if cast(INTEGER, connection) < SMALLEST_POINTER then
         return nil
     end
@@ -123,7 +130,8 @@ end
 
 --- @treturn number|nil the key of the request that uses this connection to a peer; nil unless that key is in wanted_keys
 local function request_key_of(connection, wanted_keys)
-    local request = connection.data -- not necessarily a request, so the next lines check it before they use it
+    -- connection.data is not necessarily a request. So nothing is read through the pointer unless its address is a wanted key.
+    local request = connection.data
     local request_key = tonumber(cast(INTEGER, request))
     if not wanted_keys[request_key] or request.signature ~= REQUEST_SIGNATURE then
         return nil
@@ -134,8 +142,8 @@ local function request_key_of(connection, wanted_keys)
     return request_key
 end
 
---- List the requests that are waiting for a peer. The caller knows the keys of the requests that it wants to inspect, but nginx may
--- have freed some of those requests. The keys in the result are safe to use, because an open connection still points to each of them.
+--- List those of the wanted requests that are waiting for a peer. The keys in the result are valid, because an open connection still points
+-- to each of these requests.
 -- @tparam table wanted_keys a set of request keys
 -- @tparam number|nil from_deadline the second result of the previous batch; nil for the first batch
 -- @tparam number|nil limit about how many timers to look at; nil for all
@@ -148,8 +156,8 @@ function _M.list_waiting(wanted_keys, from_deadline, limit)
     return collect_from_timers(request_key_of, wanted_keys, from_deadline, limit)
 end
 
--- Return the mask of a connection's flag "idle". The module layout has found the mask of the flag "reusable". "idle" is the next lower bit,
--- so its mask is half as large.
+-- Return the bit mask of a connection's flag "idle". Its position depends on the nginx build. layout.lua has measured the mask of the flag
+-- "reusable". "idle" is the next lower bit, so its mask is half as large.
 local function idle_flag_mask()
     return layout.table_shape.reusable_flag / 2
 end
@@ -177,12 +185,12 @@ local function describe_idle(connection, idle_flag)
     }
 end
 
---- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
+--- List the idle keepalive connections to peers that the caller may close. TLS connections are left out, because they are costly to reopen.
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
 -- @treturn number|nil from_deadline for the next batch; batches work as in list_waiting()
 function _M.list_idle(from_deadline, limit)
-    if not fits.overload then -- the declarations for overload protection include the flags of a connection, which are needed here
+    if not fits.overload then
         return {}
     end
     return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, limit)
@@ -242,8 +250,8 @@ function _M.close_idle(connection)
     move_deadline(connection.read, C.ngx_current_msec)
 end
 
--- Return nginx's record of the current attempt ("try") to reach a peer, which is the last entry of the array request.states.
--- `first` points to the bytes of that array, and `size` is the size of one entry.
+-- Return nginx's record of the current attempt ("try") to reach a peer. request.states is a C array with one record for each try, and the
+-- current one is the last. `first` is the array's address, and `size` is the size of a record in bytes.
 local function current_try(request)
     local tries = request.states
     local current = cast(TRY, tries.first + (tries.count - 1) * tries.size)
@@ -255,19 +263,19 @@ function _M.has_response(request)
     return cast(INTEGER, current_try(request).header_time) >= 0 -- it is -1 until the headers arrive
 end
 
---- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream.
+--- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream. `client` is the client's
+-- connection.
 function _M.client_has_left(client)
     if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
         return true
     end
-    -- The flags of the connection itself can be read only if fits.overload is true.
     if fits.overload and band(layout.connection_tail(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
         return true
     end
     return band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
 end
 
---- Report whether nginx is still reading a response although the client has left. WebSockets do not count, because nginx
+--- Report whether the client has left a request, so that nobody needs the rest of the response. WebSockets do not count, because nginx
 -- closes them by itself. Neither does a response that is being cached, because later clients can use it.
 function _M.is_abandoned(request)
     if not _M.client_has_left(request.connection) then

@@ -1,7 +1,8 @@
 --- A span is a pointer and a length. It lets us work on long client input, such as a path, without creating a Lua string.
 --
--- Long strings can be very slow: OpenResty's LuaJIT hashes only some bytes of a string of 128 bytes or more. Strings that differ
--- only in other bytes share one hash chain until they are collected, and LuaJIT compares each new string with the whole chain.
+-- Long strings can be very slow. LuaJIT stores every string once, in a hash table, and OpenResty's LuaJIT hashes only some of the bytes if
+-- the string has 128 bytes or more. So long strings that differ only in the other bytes all land in one hash chain, until they are
+-- collected. LuaJIT compares each new string with that whole chain.
 --
 -- A "text" is a value of one of two types: a Lua string if it is shorter than 128 bytes, and otherwise a span. Callers rarely need to
 -- know which, because both support #, ==, tostring, and the methods byte, sub, lower and find (without patterns).
@@ -174,8 +175,8 @@ local function piece_at(text, position)
     return piece
 end
 
--- Add a key to the trie at or below node[branch]. `position` is where the key's next piece starts, the piece on which the level below
--- node[branch] branches.
+-- Store a key in node[branch], or further down if that place is taken. `position` is the start of the key's first unused piece, which
+-- chooses the branch at the next level.
 local function insert(node, branch, key, position)
     local child = node[branch]
     if not child then
@@ -217,10 +218,12 @@ function _M.look_up(map, text)
     return key and text == key and map[key] or nil
 end
 
---- Do the same as set(text), where `set` is a setter of the ngx API, which accepts only strings and copies them into nginx's memory.
+--- Do the same as set(text), but without turning a span into a long string. `set` is a setter of the ngx API, which accepts only strings
+-- and copies them into nginx's memory.
 --
--- For example, to set the URI to a span of 500 bytes, we first set it to a placeholder of 500 bytes, "xxx...x/". That string is cheap,
--- because it is the same for all URIs of this length. We then read $uri to find nginx's copy, and overwrite it with the real bytes.
+-- For example, to set the URI to a span of 500 bytes, we first set it to a placeholder of 500 bytes, "xxx...x/". That string is cheap
+-- although it is long, because all URIs of this length share it. We then read $uri to find nginx's copy, and overwrite it with the real
+-- bytes.
 -- @param text must contain no character that the setter would escape
 -- @tparam function set the setter, which takes one string
 -- @tparam function get_variable get_variable(name, convert) returns convert(pointer, length) for the value of an nginx variable
@@ -230,7 +233,7 @@ function _M.pass_to_setter(text, set, get_variable, variable_name)
         -- The final "/" stops nginx's search for a file extension, which runs backwards from the end.
         local placeholder = rep("x", text.length - 1) .. "/"
         set(placeholder)
-        local nginx_copy = get_variable(variable_name, from_bytes)
+        local nginx_copy = get_variable(variable_name, from_bytes) -- a span that points into nginx's memory, if the value is long
         if type(nginx_copy) == "cdata" and nginx_copy == placeholder then
             copy(nginx_copy.data, text.data, text.length)
             return

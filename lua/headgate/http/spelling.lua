@@ -14,9 +14,11 @@ local concat, ipairs, tonumber, tostring, type = table.concat, ipairs, tonumber,
 
 local _M = {}
 
--- Characters whose meaning changes when they are encoded. "#", "%" and "?" are left out, because nginx encodes them again by itself.
+-- The reserved characters: a backend may treat their encoded and plain forms differently. "#", "%" and "?" are left out, because nginx
+-- encodes them again by itself.
 local RESERVED = "[!$&'()*+,/:;=@%[%]]"
--- Stands for an encoded "/" while a regex runs. It cannot be confused with a real character, because nginx refuses paths with this byte.
+-- In our decoded path, this byte stands for "%2F". That keeps an encoded slash from being merged with its neighbors, or matched by a "/" in
+-- the regex. The byte cannot be confused with a real character, because nginx refuses paths that contain it.
 local ENCODED_SLASH = "\0"
 
 --- Percent-encode the characters that are not allowed in a URL path.
@@ -63,7 +65,7 @@ local function decode_with_spellings(request_uri, nginx_path)
     local position = 1
     while position <= #raw_path do
         local character = sub(raw_path, position, position)
-        local spelling = escape(character)
+        local spelling = escape(character) -- the character itself, unless the client has sent one that a URL must not contain
         if character == "%" then
             local code = tonumber(sub(raw_path, position + 1, position + 2), 16)
             if not code then
@@ -71,7 +73,7 @@ local function decode_with_spellings(request_uri, nginx_path)
             end
             character = char(code)
             spelling = sub(raw_path, position, position + 2)
-            position = position + 2
+            position = position + 2 -- skip the two hex digits
             has_encoded_reserved = has_encoded_reserved or find(character, RESERVED) ~= nil
             if character == "/" then
                 character = ENCODED_SLASH
@@ -86,8 +88,10 @@ local function decode_with_spellings(request_uri, nginx_path)
         end
     end
     local decoded_path = concat(decoded_chars)
-    -- nginx may have changed more, for example "/a/../b" to "/b". Our spellings would then not describe the path that was routed.
-    -- To compare the two paths, treat the encoded slashes as nginx does: decode them ("%z" matches ENCODED_SLASH), and merge them.
+    -- nginx may have changed more, for example "/a/../b" to "/b". Our spellings would then not describe the path that was routed. So check
+    -- that our path equals nginx's, once its encoded slashes are treated as nginx treats them: turned into "/", and merged with their
+    -- neighbors.
+    -- In a Lua pattern, "%z" matches the byte 0, which is ENCODED_SLASH.
     local with_plain_slashes = gsub(decoded_path, "%z", "/")
     if has_encoded_reserved and gsub(with_plain_slashes, "//+", "/") == nginx_path then
         return decoded_path, spellings
@@ -96,8 +100,8 @@ end
 
 --- Return the regex groups that the rewrite uses, in the client's original encoding.
 -- @tparam table parts the rewrite as literals and group numbers; "/api/$1" is { "/api/", 1 }
--- @treturn table|nil the text of each group, by its number. The result is nil if the regex matches only when "%2F" is treated as a slash,
--- as "/a/b" does for "/a%2Fb".
+-- @treturn table|nil the text of each group, by its number. The result is nil if the regex does not match our decoded path. For example,
+--   the regex "/a/b" has matched the request "/a%2Fb" in nginx, but does not match our "/a\0b".
 local function encoded_groups(parts, pattern, decoded_path, spellings, re_find)
     if not re_find(decoded_path, pattern, rewrite.REGEX_OPTIONS) then
         return nil
@@ -138,7 +142,8 @@ end
 -- @param request_uri $request_uri, as a string or a span (a pointer and a length with string methods, which avoids a copy)
 -- @param path $uri, as a string or a span
 -- @tparam function re_find ngx.re.find
--- @treturn string|nil nil if the encoding can be left to nginx
+-- @treturn string|nil nil if the path has no encoding to preserve, or if it cannot be preserved. The caller then rewrites the decoded
+--   path, and leaves the encoding to nginx.
 function _M.rewrite_keeping_encoding(parts, captures, request_uri, path, re_find)
     if not encodes_reserved(request_uri) then
         return nil

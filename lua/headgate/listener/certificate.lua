@@ -3,6 +3,10 @@
 -- For the name "shop.example.com", the first of these hosts that exists serves the connection: "shop.example.com", "*.example.com",
 -- and the catch-all host. If that host has no certificate, the search does not go on, because the next host may belong to another
 -- tenant. The configured default certificate is used instead. The last resort is the certificate in nginx.conf.
+--
+-- An Ingress class may have its own IP addresses. Its hosts are then stored with a suffix: the host shop.test of the class "internal" has
+-- the key "shop.test/@internal". For all other hosts, the suffix is "". If a client has connected to an address of such a class, the
+-- argument `class_port` has the name of the class (`class`) and the ID of its default certificate (`certificate`). Otherwise it is nil.
 local class_suffix = require("headgate.route.class").suffix
 local normalize_name = require("headgate.http.text").server_name
 
@@ -14,9 +18,9 @@ local MAX_NAME_BYTES = 253
 
 local last_version = 0
 
---- Convert a certificate from the daemon to the value that deps.certificates:get() returns, which is only a version number. The number
--- is new each time that the certificate changes. When a handshake finds a version that it has not parsed yet, it reads the PEM text
--- from shared memory. The worker does not keep that text, because it would take 6 MiB for 5,000 certificates.
+--- Build what a worker caches for a certificate that the daemon has pushed, and what deps.certificates:get() therefore returns. That is
+-- only a version number, which is new each time that the certificate changes. Keeping the PEM text would take 6 MiB for 5,000 certificates.
+-- get_parsed() reads the text from shared memory instead, when it meets a version that it has not parsed yet.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -25,7 +29,7 @@ function _M.build_certificate(decoded)
     return last_version
 end
 
---- Convert an SNI entry from the daemon to the value that a worker caches: the certificate's ID.
+--- Build what a worker caches for an SNI entry, with which the daemon assigns a certificate to a host: the certificate's ID.
 function _M.build_sni(decoded)
     if type(decoded.certificate) ~= "string" then
         return nil, "names no certificate"
@@ -36,12 +40,12 @@ end
 --- Create the ssl_certificate_by_lua handler.
 -- @tparam table deps
 --   ssl: ngx.ssl
---   state: this worker's view of the configuration; stamp() returns its version
---   sni: looks up the ID of a host's certificate
+--   state: this worker's view of the configuration; stamp() returns config_version, which every get() below needs to notice a push
+--   sni: get() returns the ID of a host's certificate
 --   certificates: get() returns the version number of a certificate, and read() its PEM text
 --   settings: looks up the global settings
 --   report: records errors for the worker's status
---   has_host: function(name, suffix), reports whether exactly that hostname is served
+--   has_host: function(name, suffix), reports whether a host with exactly that key exists; it does not match wildcards
 --   cache: an LRU cache of parsed certificates {version, chain, key}; chain and key are nil if parsing never succeeded
 --   reject: function(reason), fails the handshake
 --   log: writes to the error log
@@ -50,8 +54,8 @@ end
 function _M.new(deps)
     local ssl, cache = deps.ssl, deps.cache
 
-    --- Return a parsed certificate, or nil. config_version is the version of the whole configuration, and `version` below is that of the
-    -- certificate. Each version is parsed only once. If parsing fails, the previous version stays in use.
+    --- Return a parsed certificate, or nil. Each version of a certificate is parsed only once. If parsing fails, the previous version stays
+    -- in use.
     local function get_parsed(id, config_version)
         local version = deps.certificates:get(id, config_version)
         if not version then
@@ -88,8 +92,9 @@ function _M.new(deps)
         return parsed
     end
 
-    --- @treturn table|nil the host's own certificate
-    -- @return a true value if the host exists, which ends the search
+    --- Look up one host by its exact name, which may be a wildcard such as "*.example.com".
+    -- @treturn table|nil the host's own certificate
+    -- @return a true value if the host exists, with or without a certificate. That ends the search.
     local function lookup_host(name, suffix, config_version)
         local id = deps.sni:get(name .. suffix, config_version)
         local certificate = id and get_parsed(id, config_version)
@@ -98,10 +103,9 @@ function _M.new(deps)
     end
 
     --- Return the certificate of the host that serves a name, or nil.
-    -- @tparam string suffix selects an Ingress class that has its own addresses. For example, the suffix of the class "internal" is
-    -- "/@internal", and its host shop.test is stored as "shop.test/@internal". Without a class, the suffix is "".
     local function find_host_certificate(name, suffix, config_version)
-        -- Ignore names that could match internal keys: a leading "*" would match a wildcard host, and a slash could select another class.
+        -- A client must not select a wildcard host by sending a leading "*", or another class by sending a slash. Such names, like missing
+        -- or overlong ones, only reach the catch-all host.
         local has_valid_length = name and name ~= "" and #name <= MAX_NAME_BYTES
         if has_valid_length and not find(name, "^%*") and not find(name, "/", 1, true) then
             name = normalize_name(name)
@@ -121,8 +125,7 @@ function _M.new(deps)
         return (lookup_host("", suffix, config_version))
     end
 
-    -- Return the host's certificate, or else the default certificate. class_port is nil unless the client has connected to an address
-    -- of an Ingress class. It then has the name of the class (`class`) and the ID of its default certificate (`certificate`).
+    -- Return the host's certificate, or else the default certificate.
     local function choose_certificate(name, class_port, config_version)
         local certificate = find_host_certificate(name, class_suffix(class_port and class_port.class), config_version)
         if certificate then
@@ -150,8 +153,7 @@ function _M.new(deps)
         return (deps.has_host(wildcard, suffix))
     end
 
-    --- Set the certificate of the current handshake.
-    -- @tparam table|nil class_port as for choose_certificate
+    --- Set the certificate of the current handshake. With the setting rejectUnknown, fail the handshake if no host serves its name.
     local function set_certificate(class_port)
         local config_version = deps.state:stamp()
         local settings = deps.settings:get("global", config_version)

@@ -1,9 +1,9 @@
---- Implements TLS passthrough. When a ClientHello names a passthrough host, nginx passes the client's socket and the ClientHello to
--- headgate's stream process (a TCP relay), before it has sent anything to the client.
+--- Implements TLS passthrough. When a ClientHello names a passthrough host, nginx hands the client's socket and the ClientHello to
+-- headgate's stream process, before it has sent anything to the client. The stream process then relays the encrypted bytes to a backend.
 --
--- OpenSSL normally reads ahead: it takes more bytes from the socket than it needs at the moment. The stream process would never see
--- bytes that follow the ClientHello. handshake.defer_read_ahead prevents that. It changes a setting of the listener, so it takes
--- effect only for later connections, and not for the current one.
+-- OpenSSL normally reads ahead: it takes all available bytes from the socket, including any that follow the ClientHello. The stream process
+-- would never see those. handshake.defer_read_ahead(ssl) switches read-ahead off for the ClientHello, but only for the listener's future
+-- connections. So this file calls it even for connections that stay in nginx.
 --
 -- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
@@ -16,9 +16,10 @@ local _M = {}
 -- The type and version bytes of a TLS handshake record, and the maximum record size (RFC 8446 section 5.1).
 local HANDSHAKE_RECORD = "\22\3\1"
 local MAX_RECORD = 16384
--- The recipient of a connection is either a hostname, or this prefix followed by the ID of a Gateway listener.
+-- The "recipient" tells the stream process which of its routes a connection is for. It is either the name of an Ingress host, or this
+-- prefix followed by the ID of a Gateway listener.
 local LISTENER_PREFIX = "@"
--- A recipient with an empty listener ID means that the connection must be closed.
+-- This recipient, with an empty listener ID, means that nginx must close the connection instead of handing it over.
 local NO_RECIPIENT = LISTENER_PREFIX
 
 --- Wrap a handshake message in TLS records. OpenSSL has removed the client's records from the ClientHello, but the backend expects
@@ -58,7 +59,7 @@ local function new_connection_sender(deps)
             return nil -- a QUIC connection cannot be handed over; the handshake is aborted, and the client falls back to TCP
         end
         if recipient == NO_RECIPIENT then
-            return handshake.discard_output(ssl) -- so that the connection is closed without a TLS alert
+            return handshake.discard_output(ssl) -- returns nil; the aborted handshake then closes the connection without a TLS alert
         end
         local hello, err = handshake.client_hello(ssl)
         if not hello then
@@ -110,7 +111,8 @@ end
 --   state: this worker's view of the configuration
 --   socket: the path of the stream process's Unix socket
 --   reserved: the hostname that is reserved for the dashboard, and its namespace
--- @treturn function function(port); port describes the port of an Ingress class (listeners.lua), or is nil
+-- @treturn function function(port). If the client has connected to the separate address of an Ingress class, port.class names that
+--   class (listeners.lua). Otherwise port may be nil.
 function _M.new(deps)
     local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
     local handshake = require "headgate.ffi.handshake"
@@ -119,19 +121,20 @@ function _M.new(deps)
     return function(port)
         local ssl = handshake.current()
         if ssl then
-            -- The next connection may be for a passthrough host, so do this even if the current connection stays in nginx.
+            -- Prepare the listener for its next connection, which may be for a passthrough host.
             handshake.defer_read_ahead(ssl)
         end
         local name = normalize_name(server_name())
-        -- The hosts of Ingress classes have keys such as "shop.test/@internal". A client must not select a class by sending such a name.
+        -- An Ingress class with separate addresses stores its hosts under IDs such as "shop.test/@internal". A client must not reach such a
+        -- host from another address by sending that ID as its server name, so treat a name with a slash as no name.
         if name:find("/", 1, true) then
             name = ""
         end
         local router = deps.router:in_class(port and port.class)
         local host = router:host(name, deps.state:stamp())
-        -- may_pass_through stops a wildcard host from taking over the dashboard's hostname.
+        -- may_pass_through is false if the client has asked for the dashboard's hostname, and `host` is only a wildcard that covers it.
         if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
-            return send_connection(host.id or host.name)
+            return send_connection(host.id or host.name) -- an Ingress host has an ID only if its class has separate addresses
         end
     end
 end

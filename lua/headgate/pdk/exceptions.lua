@@ -5,7 +5,10 @@
 -- Start with find() at the end of the file. For each exception, it asks three questions about the request `r`:
 --   1. Do the method, the host and the client IP match?
 --   2. Is the request path under the exception's path, however a backend interprets it?
---   3. Is the backend path, which results from the route's rewrites, still exempt?
+--   3. After the route's rewrites, does the request stay away from the backend's protected paths?
+--
+-- The "request path" is what the client asks for, and the "backend path" is what the backend receives. For example, a rewrite that strips
+-- "/api" turns the request path /api/healthz into the backend path /healthz. An `except` list always names request paths.
 -- In all functions, `check` is the configuration of one access check: check.policy names its policy, and check.except lists its exceptions.
 local escape = require("headgate.http.spelling").escape
 local readings = require "headgate.http.readings" -- lists the ways in which backends may interpret a path or a hostname
@@ -29,8 +32,8 @@ local function is_at_or_below(path, prefix)
     return #path == length or path:byte(length + 1) == SLASH
 end
 
---- Report whether a rewrite could cause path traversal. It can turn two dots anywhere in the path into a ".." segment.
--- For example, removing "/public/v" from /public/v../admin leaves ../admin.
+--- Report whether a rewrite could cause path traversal. A rewrite can turn any two dots in the path into a ".." segment. For example,
+-- removing "/public/v" from /public/v../admin leaves ../admin.
 local function may_traverse(route, path)
     local may_rewrite = route.rewrite -- the annotation rewrite-target
         or route.steps.rewrite -- the rewrite filter; route.steps holds the route's filters by name
@@ -38,14 +41,14 @@ local function may_traverse(route, path)
     return may_rewrite and find(path, "..", 1, true)
 end
 
---- Report whether the request's path is under the exempt prefix. Two forms of the path must be under it. One is r.path, which is
--- normalized, and which a snippet may have changed. The other is the path as the client sent it, in every interpretation.
+--- Report whether the request's path is under the exempt prefix. Two forms of the path must be under it. One is r.path, which nginx has
+-- normalized, and which an nginx snippet may have changed since. The other is the path as the client sent it, in every interpretation.
 local function matches_path(prefix, r)
     if not is_at_or_below(r.path, prefix) then
         return false
     end
     local request_uri = r.get("request_uri")
-    if byte(request_uri) ~= SLASH then
+    if byte(request_uri) ~= SLASH then -- not a plain path, so fail closed
         return false
     end
     -- For example, some backends interpret /public/..;/admin as /admin.
@@ -58,7 +61,8 @@ local function matches_path(prefix, r)
             return false
         end
     end
-    return not readings.has_parent_segment(tostring(r.path)) -- a parent segment is ".."
+    -- A snippet may have put a ".." segment into r.path, which would lead out of the prefix.
+    return not readings.has_parent_segment(tostring(r.path))
 end
 
 local function matches_host(wanted, r)
@@ -120,7 +124,8 @@ end
 
 --- Report whether a request matches an exception's method, host and client IP.
 local function matches_apart_from_path(exception, r)
-    -- exception.from is set if the exception is limited to some client IPs. Such an exception has its methods in from.methods.
+    -- An exception may be limited to some client IPs, as in { from = { addresses = ..., methods = { "GET" } } }. Its methods are then
+    -- inside `from`. Any other exception has them at its top level.
     local client_limit = exception.from
     local methods = (client_limit or exception).methods
     if methods and not matches_method(methods, r) then
@@ -134,7 +139,7 @@ local function matches_apart_from_path(exception, r)
 end
 _M.matches_apart_from_path = matches_apart_from_path
 
---- Report whether the request would be exempt if it had the given decoded path.
+--- Report whether the request would be exempt if its request path were `path`, which is a decoded path.
 local function is_exempt_path(check, r, path)
     for _, exception in ipairs(check.except) do
         if matches_apart_from_path(exception, r) then
@@ -149,10 +154,11 @@ local function is_exempt_path(check, r, path)
 end
 _M.is_exempt_path = is_exempt_path
 
---- Report whether a backend path is protected. It is protected if some request that is not exempt could reach it on the same upstream.
--- For example, the backend path /admin is protected if a request for /admin must pass the check. Suppose that the exempt path
--- /public/admin is rewritten to /admin. Such a request would reach a protected backend path, so it loses its exemption.
+--- Report whether a backend path is protected, which means that it can also be reached by a request that must pass the check. For example,
+-- a request for /admin must pass the check, and reaches the backend path /admin. That backend path is therefore protected. If a rewrite
+-- turns the exempt path /public/admin into /admin too, requests for /public/admin lose their exemption.
 function _M.is_protected_backend_path(check, r, upstream, backend_path)
+    -- A backend path that is itself on the `except` list never counts as protected.
     if is_exempt_path(check, r, backend_path) then
         return false
     end
@@ -162,7 +168,7 @@ function _M.is_protected_backend_path(check, r, upstream, backend_path)
         return true -- fail closed
     end
     for _, path in ipairs(interpretations) do
-        -- Each source is a request path that a rule with this policy would turn into this backend path.
+        -- Undo the rewrites: each `source` is a request path that some route with this policy turns into this backend path on this Service.
         for _, source in ipairs(reverse_routing.sources(hosts, check.policy, upstream, path)) do
             if not is_exempt_path(check, r, source.path) then
                 return true
@@ -172,13 +178,15 @@ function _M.is_protected_backend_path(check, r, upstream, backend_path)
     return false
 end
 
---- Report whether the rewrite only replaces a prefix, and keeps the part of the path that makes the request exempt.
--- Take "except: /api/healthz". A rewrite that strips "/api" keeps that part: exempt requests reach only /healthz on the backend,
--- as the author intended. A rewrite that strips "/api/healthz" does not: /api/healthz/admin would reach /admin.
+--- Report whether the rewrite only replaces a prefix, and keeps the part of the path that makes the request exempt. Such a request stays
+-- exempt, even if a protected route leads to the same backend path.
+-- Take "except: /api/healthz". A rewrite that strips "/api" keeps the exempt part: exempt requests reach only /healthz on the backend, as
+-- the author intended. A rewrite that strips "/api/healthz" does not keep it: /api/healthz/admin would reach /admin.
 local function keeps_exempt_part(check, r, upstream, backend_path)
     local path = tostring(r.path)
+    -- Undo the rewrites: each `source` has a request path that leads to backend_path, and the prefix of it that its route replaces.
     for _, source in ipairs(reverse_routing.sources(r:hosts(), check.policy, upstream, backend_path)) do
-        -- Find the rule that rewrites this very request. source.prefix is the part that it replaces, which must not be exempt by itself.
+        -- Find the source that is this very request. If its replaced prefix, such as "/api", is not exempt, the exempt part comes after it.
         if source.path == path and not is_exempt_path(check, r, source.prefix) then
             return not readings.has_parent_segment(backend_path)
         end
@@ -188,14 +196,15 @@ end
 
 --- Return the decoded path that the backend will receive.
 -- @treturn string
--- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can trace back to the request paths
+-- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can undo: the rewrite filter or rewrite-target
 function _M.planned_backend_path(r)
     local route = r.route
-    -- A filter that will change the path later announces the new URI through its hook `target`. route.plan holds the route's hooks.
+    -- Another filter may plan to change the path later. It then announces the new URI through its hook `target`. route.plan has the hooks
+    -- of the route's filters.
     local uri_from_filter = route.plan and route.plan.target and route.plan.target(r)
     if uri_from_filter then
         return uris.decoded_path(uri_from_filter)
-    elseif route.steps.rewrite then
+    elseif route.steps.rewrite then -- the rewrite filter; uris.of returns the URI that it will produce
         return uris.decoded_path(uris.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
         -- Apply the annotation rewrite-target. The condition skips two cases in which the annotation leaves the backend's path alone:
@@ -210,9 +219,12 @@ end
 local function is_exempt_after_rewrite(check, r)
     local backend_path, is_invertible = _M.planned_backend_path(r)
     if not is_invertible then
-        -- Either nothing rewrites the path, or we cannot tell which other requests lead to the new path. It must then be exempt itself.
+        -- Either nothing rewrites the path, which is fine, or the rewrite cannot be undone. We then cannot tell which other requests lead
+        -- to the new path, so that path must be on the `except` list itself.
         return r.path == backend_path or is_exempt_path(check, r, backend_path)
     end
+    -- The request loses its exemption if it reaches a protected path on any upstream of the route, unless the rewrite keeps the exempt
+    -- part.
     for _, upstream in ipairs(r.route.backends or { r.route.backend }) do
         if not keeps_exempt_part(check, r, upstream, backend_path)
             and _M.is_protected_backend_path(check, r, upstream, backend_path) then

@@ -1,11 +1,15 @@
 --- Lets filters read and change the request headers that the backend receives. Most of them come from the client.
 -- Others, such as X-Forwarded-For, are set by nginx.conf from variables, so changing them means changing the variable.
+--
+-- X_Tenant is a "look-alike" of X-Tenant: many backends read both as the same header. If nginx is configured to accept such names
+-- (r.odd_headers), a client could use one to override a header that a filter has set. So setting a header also removes its look-alikes.
+--
 -- `r` is the request object (pdk/request.lua). r.get(name) reads an nginx variable, and r.phase.ngx is the ngx API.
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
 
-local _M = { dashed = forwarding.dashed }
+local _M = { dashed = forwarding.dashed } -- dashed() normalizes a header name, for example x_tenant to x-tenant
 
 -- The nginx variable of each header that nginx.conf sets. This must match model.HeaderVariable in Go.
 local VARIABLES = { host = "headgate_peer_host" }
@@ -39,7 +43,7 @@ function _M.all(r)
     return headers
 end
 
---- Add a header to the cache key, so that responses for different values are cached separately.
+--- Add a request header to the key of the response cache, so that the responses for different values of the header are cached separately.
 function _M.add_to_key(r, name)
     local cache = r.cache -- nil if the request is not cached
     if cache then
@@ -48,23 +52,23 @@ function _M.add_to_key(r, name)
     end
 end
 
---- Remove the look-alikes of a header, such as X_Tenant for the key "x-tenant". This is separate from replace(), because LuaJIT cannot
--- compile a function that creates a closure.
+--- Remove the look-alikes of the header `key`, whose name is in lower case. This is separate from replace(), because LuaJIT cannot compile
+-- a function that creates a closure.
 local function clear_lookalikes(r, key)
     local changed = r.changed_headers or {}
     r.changed_headers = changed
-    -- `changed` is the set of headers that filters have set. They are never removed, because a route may set both spellings on purpose.
+    -- `changed` is the set of headers that filters have set. They are not removed as look-alikes, because a route may set both X-Tenant and
+    -- X_Tenant on purpose.
     changed[key] = true
-    -- dashed() normalizes a name, for example x_tenant to x-tenant. The callback gets each header's normalized and actual name,
-    -- and returns true to remove the header.
+    -- The callback is called for each header whose name is not normalized, for example with "x-tenant" and "x_tenant". It returns true to
+    -- remove that header.
     local wanted = forwarding.dashed(key)
-    forwarding.clear_lookalikes(ngx.req, function(name, spelling)
-        return name == wanted and not changed[spelling]
+    forwarding.clear_lookalikes(ngx.req, function(normalized_name, actual_name)
+        return normalized_name == wanted and not changed[actual_name]
     end)
 end
 
---- Set or remove a header. If nginx accepts names such as X_Tenant (r.odd_headers), the client's look-alikes of it
--- are removed, because many backends would read them as X-Tenant.
+--- Set a header, or remove it if `value` is nil. Also remove the client's look-alikes of it.
 function _M.replace(r, name, value)
     ngx.req.set_header(name, value)
     if r.odd_headers then
@@ -103,8 +107,10 @@ function _M.change(r, action, name, value)
     end
 end
 
---- Apply the route's first n header edits, each a list {action, name, value}. A filter such as a mirror may need only some of the edits, so
--- this function can be called several times with a growing n. r.request_headers counts the edits that are already applied.
+--- Apply the first n of the route's request header edits, each a list {action, name, value}. This function can be called several times with
+-- a growing n. For example, a mirror filter needs only the edits that come before it, and the remaining edits are applied afterwards.
+-- Despite its name, r.request_headers is a number: how many edits are already applied. The edits are in the settings of the route's filter
+-- "request_headers".
 function _M.apply(r, n)
     for i = (r.request_headers or 0) + 1, n do
         local edit = r.route.steps.request_headers.edits[i]

@@ -1,9 +1,10 @@
 --- Writes the proxy's metrics for the daemon, piece by piece.
 --
--- Most of them are in Prometheus's text format 0.0.4. A route would take about 30 lines in that
--- format, so each route and each upstream gets one compact line instead. The daemon expands those
--- lines; the Go package api/proxymetrics describes their fields. Nothing is kept from one
--- route to the next, so a scrape does not make the worker grow.
+-- Most of them are in Prometheus's text format 0.0.4. A route would take about 30 lines in that format, so each route and each upstream
+-- gets one compact line instead. The daemon expands those lines; the Go package api/proxymetrics describes their fields. Nothing is kept
+-- from one route to the next, so a scrape does not make the worker grow.
+--
+-- The functions append their text to `buf`, a string.buffer. buf:get() returns that text and empties the buffer.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -17,21 +18,21 @@ local ipairs = ipairs
 
 local _M = {}
 
--- The output is sent in chunks of this many routes, upstreams or series.
+-- The output is sent in chunks of this many items, such as routes or upstreams.
 local ITEMS_PER_CHUNK = 64
 -- A "series" is a C struct with all counters of one route or upstream, most of them in its array `slot`. That array starts at index 0,
 -- but the slot numbers from metrics.lua start at 1. So this file subtracts 1 from each slot number.
 local SERIES = ffi.typeof("headgate_series")
 local BUCKETS = metrics.BUCKETS -- the number of buckets of a histogram
--- The label of a route is one string with its host, Ingress, Service and so on, separated by line feeds. The compact line separates
--- these fields by tabs, so a tab within a field becomes a space.
+-- A route's `label` is not a Prometheus label, but one string with its host, Ingress, Service and so on, separated by line feeds. The
+-- compact line separates these fields by tabs instead. So a line feed becomes a tab, and a tab within a field becomes a space.
 local LABEL_REPLACEMENTS = { ["\n"] = "\t", ["\t"] = " " }
 
---- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
--- its buckets. Empty buckets at the end are left out.
+--- Write a histogram: first its sum in milliseconds, which is the resolution of nginx's clock, and then its buckets. Empty buckets at the
+-- end are left out. The slot sum_slot has the sum in seconds, and the buckets are in the slots after it.
 local function write_histogram(buf, series, sum_slot)
     local slot = series.slot
-    local sum_index = sum_slot - 1 -- the buckets follow the sum
+    local sum_index = sum_slot - 1
     local last_bucket = BUCKETS
     while last_bucket > 0 and slot[sum_index + last_bucket] == 0 do
         last_bucket = last_bucket - 1
@@ -49,14 +50,15 @@ end
 --   12 2 1      the request durations: 12 ms in total, with two requests in the first bucket and one in the second
 --   9 3         the upstream durations, in the same form
 --   GET/200=3   the number of requests for each method and status
---   (empty)     the failures
+--   (empty)     the number of failed requests for each reason, such as "no-route=3"; there are none here
 --   the rest    the fields of the route's label
 local function write_route(buf, label, series, failures)
     buf:put("#route\t", series.slot[metrics.RECEIVED_SLOT - 1], "\t", series.slot[metrics.SENT_SLOT - 1])
     write_histogram(buf, series, metrics.DURATION_SLOT)
     write_histogram(buf, series, metrics.UPSTREAM_TIME_SLOT)
     buf:put("\t")
-    -- series.count has the number of requests for each combination of method and status. decode() returns the combination of an index.
+    -- series.count has the number of requests for each combination of method and status. decode() says which combination an index stands
+    -- for.
     for code_index = 0, metrics.MAX_CODES do
         if series.count[code_index] > 0 then
             local status, method = metrics.decode(series, code_index)
@@ -68,9 +70,9 @@ local function write_route(buf, label, series, failures)
 end
 
 --- Write the line of each route.
--- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries.
---   They are collected here because the dict stores them together with the routes.
-local function write_routes(dict, buf, send_chunk, yield)
+-- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries. `labels` is in Prometheus's format.
+--   The upstreams are collected here because the dict stores their series together with those of the routes.
+local function write_routes_and_list_upstreams(dict, buf, send_chunk, yield)
     local upstreams = {}
     local series = SERIES()
     -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID so far.
@@ -111,8 +113,8 @@ local function write_used_upstreams(each_used, buf, send_chunk)
 end
 
 -- The remaining metrics are written in Prometheus's format by "writers". A writer is a function(buf, scrape, item, metric_name) that
--- appends the lines of one item, such as an upstream. `scrape` holds the data for all metrics; see _M.write. The functions named
--- *_writer create a writer, and write_refusals and write_connections are writers themselves.
+-- appends the lines of one metric for one item, such as an upstream. `scrape` holds the data for all metrics; see _M.write.
+-- The functions named *_writer create a writer. write_refusals, write_connections and write_line are writers themselves.
 
 local function upstream_counter_writer(slot)
     return function(buf, _, upstream_item, name)
@@ -140,8 +142,8 @@ end
 
 local SLOT = metrics.UPSTREAM_COUNTER_SLOTS -- the slot number of each counter of an upstream, by name
 
--- Write how many requests an upstream has refused: SLOT.broken counts those refused at its concurrency limit, and SLOT.overflowed those
--- refused by its queue.
+-- Write how many requests an upstream has refused. SLOT.broken counts those refused at its concurrency limit (its circuit breaker), and
+-- SLOT.overflowed those refused by its queue. SLOT.refused is unrelated: it counts retries that were denied.
 local function write_refusals(buf, _, upstream_item, name)
     local refused_at_limit = upstream_item.series.slot[SLOT.broken - 1]
     local refused_in_queue = upstream_item.series.slot[SLOT.overflowed - 1]
@@ -169,8 +171,9 @@ local function connection_count_writer(field)
     end
 end
 
--- How each metric is written. For example, for retries_total, `write` is called for each item of scrape.upstreams. A metric without
--- labels uses the list scrape.once, whose single dummy item makes `write` run once.
+-- How each metric is written. `list` names a list in `scrape`, and `write` is called for each item of that list. For example, retries_total
+-- gets a line for each item of scrape.upstreams that has had retries. A metric without labels uses the list scrape.once, whose single dummy
+-- item makes `write` run once.
 local WRITERS = {
     retries_total = { list = "upstreams", write = upstream_counter_writer(SLOT.retries) },
     retries_denied_total = { list = "upstreams", write = upstream_counter_writer(SLOT.refused) },
@@ -232,7 +235,7 @@ end
 --   dict: the shared dict with the metrics
 --   dicts: a list of {name, dict}, the shared dicts whose size is reported
 --   get: reads an nginx variable
---   counted: the numbers of accepted and dropped connections, if nginx provides them
+--   counted: the numbers of `accepted` and `dropped` connections, if nginx provides them
 --   each_used: function(visit), calls visit with the description of each upstream in use
 --   revision: the current configuration revision
 --   alive: function(pid), reports whether a worker is alive
@@ -241,10 +244,10 @@ end
 function _M.write(scrape, send_chunk, yield)
     scrape.buf = buffer.new()
     write_used_upstreams(scrape.each_used, scrape.buf, send_chunk)
-    scrape.upstreams = write_routes(scrape.dict, scrape.buf, send_chunk, yield)
+    scrape.upstreams = write_routes_and_list_upstreams(scrape.dict, scrape.buf, send_chunk, yield)
     scrape.workers, scrape.websockets = metrics.workers(scrape.dict, scrape.alive)
-    scrape.dropped = scrape.dict:get("dropped") or 0 -- for metrics_dropped_total
-    scrape.states = { "active", "reading", "writing", "waiting" }
+    scrape.dropped = scrape.dict:get("dropped") or 0 -- the updates of metrics that were lost because the dict was full
+    scrape.states = { "active", "reading", "writing", "waiting" } -- the states of connections, as in $connections_active
     scrape.once = { true }
     for _, family in ipairs(families) do
         write_family(scrape, family, send_chunk, yield)

@@ -1,13 +1,15 @@
---- The load balancer. It builds upstreams from the configuration that the daemon pushes. In nginx's balancer phase, it picks
--- a peer (an endpoint) for each try of a request, and decides whether a failed try is retried.
+--- The load balancer. It builds upstreams from the configuration that the daemon pushes. In nginx's balancer phase, it picks a peer (an
+-- endpoint) for each try of a request, and decides whether a failed try is retried. Start reading at _M.new().
 --
--- A retry must be granted in advance: nginx calls the balancer again only if the balancer has called set_more_tries() before the try
--- that fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. Start reading at _M.new().
+-- A retry must be granted in advance: nginx calls the balancer again only if the balancer has called set_more_tries() before the try that
+-- fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. If a granted retry turns out not to
+-- be allowed, the balancer "gives up": it ends the request with an error.
 --
 -- The balancer works with three other pieces of state (see also docs/internals/data-plane.md):
---   * A route's policy has its timeouts and its number of tries. The balancer reads it from $headgate_policy.
---   * An upstream's runtime (runtime.lua) tracks the health and load of the peers. It also has the retry budget, which limits the
---     retries of all requests together.
+--   * A route's policy has its timeouts and its number of tries. It is a short text in $headgate_policy, and not an EdgePolicy.
+--   * An upstream's runtime (runtime.lua) tracks the health and load of the peers. It "blocks" a peer that must get no requests for
+--     now, for example one that it has ejected after repeated failures. It also has the retry budget, which limits the retries of all
+--     requests together.
 --   * A request's mark is the value of $headgate_peer, such as "10.0.0.1:80". It tells the log phase which peer's count of requests in
 --     flight to decrement. If the balancer gives up, a suffix of the mark says which status the client gets.
 local affinity = require "headgate.upstream.affinity"
@@ -29,12 +31,15 @@ local huge, max, min, tonumber = math.huge, math.max, math.min, tonumber
 
 local _M = {}
 
--- An algorithm's new(peers, previous, options) returns a picker for a list of peers. picker:pick(ctx) chooses one of them.
+-- An algorithm's new(peers, previous, options) returns a "picker" for a list of peers. picker:pick(ctx) chooses one of them for a try.
+-- `ctx` has the constraints of that try, such as the addresses that have already failed.
 local ALGORITHMS = {
     chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
     round_robin = round_robin,
 }
--- The number of keepalive pools, and of different lengths of their names. They must match nginxconf.Pools and nginxconf.poolName.
+-- A keepalive pool is an `upstream` block of nginx.conf, which holds idle connections. All upstreams share a fixed number of pools.
+-- These are the number of pools, and the number of different lengths of their names. They must match nginxconf.Pools and
+-- nginxconf.poolName.
 local POOLS = 64
 local POOL_NAME_LENGTHS = 8
 -- A pool's name starts with two digits and an underscore, as in "07_http".
@@ -47,7 +52,7 @@ local BUSY = -3
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
 local CONTENT_TOO_LARGE = 413
 local UNAVAILABLE = 503
--- When the balancer gives up, it appends a suffix to the mark that says which status the client gets.
+-- When the balancer gives up, it appends one of these suffixes to the mark: "t-" for 504, "l-" for 413, and for example "503-" for 503.
 local SUFFIX_BY_STATUS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. GAVE_UP, [CONTENT_TOO_LARGE] = TOO_LARGE .. GAVE_UP,
 }
@@ -63,21 +68,21 @@ end
 -- limit per request.
 --
 -- 1. An unsent try failed before it sent any byte, usually because the connection was refused. In a rollout, half of the peers may
---    refuse connections before their removal is pushed. Without a limit, trying 2000 such peers would block the worker for seconds.
+--    refuse connections before their removal is pushed. Without a limit, trying 2000 such peers would stall the worker for seconds.
 local MAX_FREE_UNSENT_TRIES = 8
 -- 2. A dropped try used a keepalive connection that the peer had already closed. A limit is needed, because the request itself may be
 --    what makes the peer hang up.
 local MAX_DROPPED_TRIES = 32
--- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). A peer may be a NodePort that
---    has passed the connection to a dead pod. Waiting longer is then useless, but a new connection may reach another pod. If a third
---    of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
+-- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). It is meant for peers such as
+--    NodePorts, which may have passed the connection to a dead pod. Waiting longer is then useless, but a new connection may reach
+--    another pod. If a third of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
 local MAX_EARLY_TIMEOUTS = 8
 -- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is the value before the first drop.
 local NO_DROPPED_TRIES = { tries = 0, unsent = 0 }
 -- The kinds of failure that ngx.balancer.get_last_failure() reports: an error or timeout, or a response whose status calls for a retry.
 local TRY_FAILED, RETRYABLE_RESPONSE = "failed", "next"
 local MAX_ACQUIRE_ROUNDS = 5 -- how often acquire_peer() searches for a peer that is below its concurrency limit
--- A metatable for a set of tried addresses. It makes every address that is not listed count as tried.
+-- A metatable for a set of tried addresses. With it, every address counts as tried, unless the set has the value false for it.
 local ALL_TRIED = { __index = function() return true end }
 -- proxy_connect_timeout of nginx.conf, in seconds.
 local DEFAULT_CONNECT_SECONDS = 5
@@ -87,8 +92,8 @@ local MIN_TUNNEL_IDLE_SECONDS = 3600
 -- MIN_TUNNEL_IDLE_SECONDS.
 _M.TUNNEL_POLICY_PREFIX = "~"
 
--- Return the options for an algorithm's new(). Two of them are for consistent hashing: `subset` is the number of peers that share a key,
--- and `ketama` is true to map keys to the same endpoints as ingress-nginx.
+-- Return the options for an algorithm's new(). Two of them need an explanation, and both are for consistent hashing. `subset` is the number
+-- of peers over which the requests with one hash key are spread. `ketama` is true to map keys to the same peers as ingress-nginx.
 local function algorithm_options(deps, config)
     return {
         random = deps.random, now = deps.now, load = deps.peers.load, subset = config.subset,
@@ -105,8 +110,8 @@ end
 
 --- Return the name of the keepalive pool that an upstream uses with a profile (a backend protocol with TLS and buffer settings).
 -- @tparam table upstream built by builder()
--- @tparam string|nil profile_pool the result of model.Profile.Pool(): nil for the default pools, a suffix such as "_grpc"
---   that is appended to the upstream's pool number, or a complete name
+-- @tparam string|nil profile_pool from model.Profile.Pool() in Go. nil selects the upstream's default pool, such as "08_http". A suffix
+--   such as "_grpc" selects the pool with the same number, "08_grpc". Any other value is already a complete name.
 -- @treturn string
 function _M.pool(upstream, profile_pool)
     if not profile_pool then
@@ -115,7 +120,7 @@ function _M.pool(upstream, profile_pool)
     if byte(profile_pool) ~= UNDERSCORE then
         return profile_pool
     end
-    -- Cache the names by suffix. For example, the upstream's pool "08_http" and the suffix "_grpc" give "08_grpc".
+    -- Cache the name for each suffix, so that requests need not concatenate strings.
     local pools = upstream.pools
     if not pools then
         pools = {}
@@ -135,7 +140,7 @@ function _M.real_status(get, status)
     if status ~= BAD_GATEWAY then
         return status
     end
-    local suffix = get("headgate_peer"):match("%w*%-$")
+    local suffix = get("headgate_peer"):match("%w*%-$") -- the letters and digits before the final "-", and that "-"
     return STATUS_BY_SUFFIX[suffix] or status
 end
 
@@ -163,7 +168,7 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 --   pool             the name of the keepalive pool
 --   runtime          see runtime.lua
 --   ready            the picker for the normal peers, or nil if there are none
---   draining         the picker for the peers that get new requests only if no ready peer can, or nil if there are none
+--   draining         the picker for peers that get new requests only if no ready peer can, such as terminating pods; or nil
 --   affinity         nil without session affinity
 --   outside          true if some peers may be outside the cluster, as with an ExternalName Service; otherwise nil
 --   reconnect        the short connect timeout for NodePort peers in seconds (see MAX_EARLY_TIMEOUTS), or nil
@@ -184,7 +189,8 @@ function _M.builder(deps)
         end
         local runtime = deps.peers:runtime(id, config)
         local opts = algorithm_options(deps, config)
-        -- The new pickers inherit the state of the old ones, unless the algorithm has changed or the upstream spanned several clusters.
+        -- A new picker takes over the state of the previous version's picker, such as its place in the round robin. It cannot if the
+        -- algorithm has changed, or if the previous version spanned several clusters.
         local inherits = previous and previous.kind == kind and not previous.clusters
         local reusable = inherits and previous or {}
         local ready_picker
@@ -219,7 +225,7 @@ function _M.builder(deps)
         end
         runtime:set_observer(upstream.ready)
         if config.cookie or config.clientIP or config.hash then
-            upstream.id = id
+            upstream.id = id -- only clusters and affinities read the ID
             upstream.affinity = affinity.new(config, upstream, {
                 previous = previous and previous.affinity, ngx = deps.ngx, random = deps.random,
                 get = deps.get, now = deps.now, crc32 = deps.crc32, dict = deps.dict, group = deps.group,
@@ -239,8 +245,9 @@ local function pick_ready_or_draining(upstream, ctx)
     return peer or nil
 end
 
---- Pick a peer by the algorithm. Draining peers are used when no ready peer is left. Blocked peers, such as ejected ones, are
--- the last resort, unless the upstream has a concurrency limit per peer.
+--- Pick a peer by the algorithm. The order of preference is: a ready peer, a draining peer, and as the last resort a blocked peer, such as
+-- an ejected one. There is no last resort if the upstream has a concurrency limit per peer, because a peer may be blocked for being at that
+-- limit.
 -- @tparam table upstream built by builder()
 -- @tparam table ctx tried: the set of addresses that have failed, or nil; key: the string to hash, or nil
 -- @treturn table|nil the peer
@@ -248,7 +255,7 @@ function _M.pick(upstream, ctx)
     -- ctx.any tells the algorithm whether it may pick blocked peers.
     ctx.any = false
     local peer = pick_ready_or_draining(upstream, ctx)
-    if peer or upstream.runtime.has_peer_limit then -- with a concurrency limit, a blocked peer may be full, and must not get more requests
+    if peer or upstream.runtime.has_peer_limit then
         return peer
     end
     ctx.any = true
@@ -263,8 +270,8 @@ local function pick_with_affinity(upstream, ctx)
     return _M.pick(upstream, ctx)
 end
 
---- Pick a peer, and count the request as in flight to it. If the peer is at its concurrency limit, enter() fails and blocks the peer, so
--- that the next round picks another.
+--- Pick a peer, and count the request as in flight to it with runtime:enter(). If the peer is at its concurrency limit, enter() returns
+-- false and blocks the peer, so that the next iteration picks another.
 local function try_acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     for _ = 1, upstream.count do
@@ -275,9 +282,9 @@ local function try_acquire_peer(upstream, ctx)
     end
 end
 
---- Like try_acquire_peer, but repeat a failed search if the peers have a concurrency limit. The request was admitted only because some peer
--- has room. But if two workers count a request against that peer at the same moment, both may find it full and give it up. A second search
--- then succeeds.
+--- Like try_acquire_peer, but repeat a failed search if the peers have a concurrency limit. With such a limit, a request only reaches the
+-- balancer if some peer has room, and yet the search can fail. Suppose that two workers count a request against a peer's last free place at
+-- the same moment. Both may see the limit exceeded, and undo their count. The place is then still free, and a second search finds it.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:sync_health() -- learns which failing peers the other workers have ejected
@@ -294,8 +301,9 @@ local function acquire_peer(upstream, ctx)
     end
 end
 
---- Parse a policy of the form "connect,send,read,tries,total", with timeouts in milliseconds, such as "5000,60000,60000,3,0".
--- An additional ",1" means that the connect timeout must not be shortened.
+--- Parse a policy of the form "connect,send,read,tries,total", such as "5000,60000,60000,3,0". The first three are the timeouts of one try,
+-- and `total` is the time after which no further try begins, all in milliseconds. An additional ",1" forbids the short connect timeout (see
+-- MAX_EARLY_TIMEOUTS). An empty or malformed text gives the default policy.
 -- @treturn table tries; connect, send and read in seconds, or nil for nginx's defaults; total in seconds, or nil for no limit;
 --   full_connect_timeout: true or nil
 function _M.parse_policy(text)
@@ -321,8 +329,8 @@ function _M.parse_policy(text)
     }
 end
 
---- Append a size limit for request bodies of unknown length to a policy. nginx.conf has only an upper bound for the limit
--- (model.BodyClass), so the balancer checks the exact limit after nginx has read the body.
+--- Append a size limit for request bodies of unknown length to a policy. nginx.conf enforces only a coarse limit that may be higher
+-- (model.BodyClass), so the balancer checks the route's exact limit after nginx has read the body.
 -- @tparam string|nil policy see parse_policy()
 function _M.with_body_limit(policy, bytes)
     return format("%s;%d", policy or "", bytes)
@@ -339,7 +347,8 @@ local function parse_with_body_limit(text)
     return setmetatable({ max_body = tonumber(bytes) }, { __index = policy })
 end
 
---- Parse $upstream_addr, such as "10.0.0.1:80, 10.0.0.2:80 : ".
+--- Parse $upstream_addr, such as "10.0.0.1:80, 10.0.0.2:80 : ". This variable and the $upstream_* variables below have one value for each
+-- try. nginx separates the values by "," or " : ".
 -- @treturn table the set of tried addresses
 -- @treturn string|nil the address of the last try
 -- @treturn number the number of tries
@@ -415,10 +424,11 @@ end
 --   get               reads an nginx variable
 --   handover          knows which upstream the router has chosen; see route/handover.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
---   spare             spare.given is true if this build of nginx grants an extra ("spare") try by itself after each dropped try
+--   spare             spare.given is true if this build of nginx grants a retry by itself after each dropped try (a "spare" try)
 --   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
---   policy_tries      optional; applies a route's backend policy (back-off, sessions, TLS) to each try; see policy/tries.lua
---   claim             optional; function() returns the upstream's ID for a request that goes through the cache; see cached.lua
+--   policy_tries      optional; applies a route's "backend policy" to each try. That is a second, separate set of settings, which only
+--                     some routes have: retries with back-off, session persistence and backend TLS. See policy/tries.lua.
+--   claim             optional; function() returns the upstream's ID after a cache miss, when `handover` has none; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
 function _M.new(deps)
@@ -433,7 +443,7 @@ function _M.new(deps)
     local ctx = { any = false, tried = false, key = false, cluster = false }
 
     local function policy_of(runtime)
-        if not runtime.policies then -- no request to this upstream has timeouts or retries of its own
+        if not runtime.policies then -- The router sets this flag when it first sends a request with a policy to this upstream.
             return DEFAULT_POLICY
         end
         local text = get("headgate_policy") or ""
@@ -446,8 +456,8 @@ function _M.new(deps)
     end
 
     -- Make nginx send the next try to a peer. If the upstream counts its requests in flight (counts_per_peer), acquire_peer() has already
-    -- counted this request. If the peer cannot be set, that count is undone here. Otherwise the peer is written into the mark, so that the
-    -- count is decremented when the try ends.
+    -- counted this request, and someone must decrement the count again. So write the peer into the mark, where retry() and the log phase
+    -- find it. If nginx rejects the peer's address, decrement the count at once.
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
@@ -481,25 +491,28 @@ function _M.new(deps)
         ctx.tried, ctx.key = nil, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
-            -- With several clusters, an administrator's test request may select a cluster that has no peers. Send the 503 explicitly,
-            -- because the pool's fallback server would cause a 502 if the route uses TLS to its backend.
+            -- No peer is available. Normally we just set none. nginx then uses the only server in the pool's `upstream` block, a local
+            -- fallback server that responds with 503. But that would end in a 502 if the route uses TLS to its backend. So give up with an
+            -- explicit 503 if the upstream spans several clusters, where an administrator's test request may select a cluster that has no
+            -- peers.
             if upstream.clusters then
                 return give_up(get("headgate_peer") or "", UNAVAILABLE)
             end
-            return nil -- nginx uses the pool's fallback server, which responds with 503
+            return nil
         end
         local short_timeout = upstream.reconnect and short_connect_timeout(upstream, policy)
         if short_timeout or policy.connect then
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Decide whether a second try may follow. Not granting a retry now is better than giving up on it later. Without a grant, nginx
-        -- passes the peer's error response to the client. With a grant, nginx discards everything but that response's status before it asks
-        -- for the retry.
+        -- Decide whether to grant a second try. If in doubt, it is better to grant none than to give up later. Without a grant, the client
+        -- gets the peer's own error response. With a grant, nginx discards that response before it calls retry(), and keeps only its
+        -- status.
         local budget_allows_retry = runtime:began() -- counts the request for the retry budget
         local may_try_other_peer = policy.tries > 1 and upstream.count > 1
-        -- A dropped try must be repeated even if no other peer may be tried. Unless nginx grants a spare try for that, we must grant one.
+        -- Even if the policy allows no other peer, a dropped try must be repeated. If this nginx grants no spare try for that, grant one
+        -- here, as a precaution.
         local wants_second_try = may_try_other_peer or not spare.given
-        -- A shortened connect timeout always needs a second try.
+        -- A short connect timeout always needs that precaution, whatever the budget says: the try may time out although the peer is fine.
         if (budget_allows_retry and wants_second_try) or short_timeout then
             api.set_more_tries(1)
         end
@@ -523,8 +536,9 @@ function _M.new(deps)
         if was_reused ~= nil then
             return was_reused
         end
-        -- This build of nginx does not reveal whether the connection was reused. Assume so if the try had a connection at all
-        -- (its connect time is not "-"). Guess only once per request, and only if nginx grants no spare try by itself.
+        -- This build of nginx does not reveal whether the connection was reused, so guess: if the try had a connection at all (its connect
+        -- time is not "-"), assume that it was reused. The guess may be wrong, so make it only once per request. Never make it if nginx
+        -- grants spare tries, because nginx then covers a dropped try by itself.
         if earlier_drops > 0 or spare.given then
             return false
         end
@@ -532,7 +546,7 @@ function _M.new(deps)
         return last_connect_time ~= "-"
     end
 
-    --- Repeat a try that failed on a dropped connection. It does not count as a try, against the retry budget, or as a peer's failure.
+    --- Repeat a try that failed on a dropped connection. It does not count against the policy's tries or the retry budget.
     local function repeat_dropped(upstream, tried, last_address, mark)
         local runtime = upstream.runtime
         if policy_of(runtime).tries > 1 then
@@ -552,7 +566,7 @@ function _M.new(deps)
             return give_up(mark, BAD_GATEWAY)
         end
         runtime:count_event("retries") -- for the metrics
-        if not spare.given then
+        if not spare.given then -- the new try may be dropped too
             api.set_more_tries(1)
         end
         return use_peer(runtime, peer, mark)
@@ -562,7 +576,7 @@ function _M.new(deps)
     -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
     --   failure       TRY_FAILED or RETRYABLE_RESPONSE
     --   last_dropped  the result of was_dropped()
-    --   must_give_up  true if the route's backend policy (see policy_tries above) forbids another try
+    --   must_give_up  true if the route's backend policy makes its own retries, with back-off, so that none may happen here
     local function retry(upstream, failure, status, last_dropped, must_give_up)
         local runtime = upstream.runtime
         local tried, last_address, total_tries = _M.parse_tried_addresses(get("upstream_addr"))
@@ -570,6 +584,7 @@ function _M.new(deps)
         local got_response = failure == RETRYABLE_RESPONSE
 
         -- Step 1: record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
+        -- runtime:failed() also decrements the peer's count of requests in flight, and returns the mark without that peer.
         local blamed_address
         if not last_dropped then
             blamed_address = last_address
@@ -581,8 +596,8 @@ function _M.new(deps)
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.sum_response_times(get("upstream_response_time")) >= policy.total
         local unsent_tries, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
-        -- Some requests must not be repeated after a read timeout, because the pod has the request and may still be working on it. The
-        -- exception is a pod that has since left the upstream.
+        -- After a read timeout, the pod has the request and may still be working on it. So some requests must not be repeated then
+        -- (timeout_is_final), unless the pod has since left the upstream.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
         local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
         if must_not_repeat and not runtime:has_left(last_address) then
@@ -594,7 +609,8 @@ function _M.new(deps)
             ngx.ctx.headgate_dropped = {
                 tries = earlier_dropped.tries + 1, unsent = earlier_dropped.unsent + (last_unsent and 1 or 0),
             }
-            -- A dropped connection is no reason to move a session to another peer or cluster. So the last peer may be picked again.
+            -- With session affinity, a dropped connection is no reason to move the session to another peer or cluster. So take the last
+            -- peer out of `tried`, which lets the affinity pick it again.
             if upstream.affinity then
                 local all_tries_dropped = total_tries <= earlier_dropped.tries + 1
                 if all_tries_dropped then -- no peer has really failed
@@ -605,7 +621,8 @@ function _M.new(deps)
             return repeat_dropped(upstream, tried, last_address, mark)
         end
 
-        -- Step 3: subtract the free tries. A dropped try or an early timeout can also be an unsent try, but is subtracted only once.
+        -- Step 3: work out how many tries count against the policy, by subtracting the free tries from the total. unsent_tries also
+        -- includes the early timeouts and some dropped tries. They must not be subtracted twice, so other_unsent_tries leaves them out.
         local other_unsent_tries = unsent_tries - earlier_dropped.unsent
         local short_timeout = short_connect_timeout(upstream, policy)
         local early_timeouts, last_was_early_timeout = 0, false
@@ -623,27 +640,28 @@ function _M.new(deps)
         local failed_peers = total_tries - early_timeouts - earlier_dropped.tries
         local charged_tries = failed_peers - free_unsent_tries
 
-        -- Step 4: check the policy. Normally, nginx only gets here if the policy allowed this retry when it was granted. But a retry may
-        -- also have been granted only as a precaution, in case the try ended in an early timeout or was dropped. If the try has failed for
-        -- another reason, it may use that retry only if the policy allows it. The exception is a failure with a response: nginx has
-        -- discarded that response, so the client needs the retry to get any response at all.
+        -- Step 4: check the policy, if that has not happened yet. Usually it was checked when this retry was granted. But the retry may
+        -- have been granted only as a precaution against an early timeout or a dropped try. For example, a route with one try gets such a
+        -- grant if nginx has no spare tries. If that try then meets a read timeout, the request must not use the grant.
+        -- Skip the check if the peer has sent a response. nginx has discarded it, so the client needs the retry to get any real response.
         local peer_removed = upstream.reconnect and runtime:has_left(last_address)
         local granted_as_precaution = short_timeout or not spare.given
         if granted_as_precaution and not last_was_early_timeout and not got_response then
+            -- upstream.count does not include a removed peer, although failed_peers does. The comparison would then be misleading.
             local no_peer_left = failed_peers >= upstream.count and not peer_removed
-            -- Decide as if the retry had been granted in the normal way. A normal grant is made before the try, when it is not known yet
-            -- that the try will be free. So count the last try even if it was unsent.
+            -- Give the answer that an ordinary grant would have given. That grant is decided before the try, when nobody knows yet that the
+            -- try will be free. So count the last try even if it was unsent.
             local tries_including_last = last_unsent and charged_tries + 1 or charged_tries
             if no_peer_left or tries_including_last >= policy.tries then
                 return give_up(mark, status)
             end
         end
 
-        -- Step 5: charge the retry budget. A retry after an early timeout or a refused connection is exempt, because the failed try put no
-        -- load on a peer.
-        -- A retry after a try to a removed peer is exempt too. When a pod becomes unreachable, all requests that wait for it are aborted at
-        -- once, and their retries would exhaust the budget. The exemption is safe, because a removed pod gets no further requests, and so
-        -- cannot cause further retries.
+        -- Step 5: charge the retry budget, with runtime:retry(). Two kinds of retries are exempt from the budget:
+        --   * A retry after an early timeout or a refused connection, because the failed try put no load on a peer.
+        --   * A retry after a try to a peer that has been removed, if the upstream has a short connect timeout. When a pod becomes
+        --     unreachable, all requests that wait for it are aborted at once, and their retries would exhaust the budget. The exemption is
+        --     safe, because a removed pod gets no further requests, and so cannot cause further retries.
         local last_was_free_refusal = last_unsent and status == BAD_GATEWAY and free_unsent_tries < MAX_FREE_UNSENT_TRIES
         local exempt_from_budget = last_was_early_timeout or last_was_free_refusal or peer_removed
         if out_of_time or not runtime:retry(exempt_from_budget) then
@@ -662,7 +680,8 @@ function _M.new(deps)
             return give_up(mark, status)
         end
 
-        -- Step 7: decide whether yet another try may follow. Each "+ 1" is the try that starts now.
+        -- Step 7: decide whether to grant yet another try, after the one that starts now. Each "+ 1" counts the try that starts now. After
+        -- an early timeout, always grant one, because that try was free.
         local may_time_out_early = short_timeout and early_timeouts < MAX_EARLY_TIMEOUTS
         local policy_has_try_left = charged_tries + 1 < policy.tries
         local grant_another_try = false
@@ -671,10 +690,12 @@ function _M.new(deps)
         elseif policy_has_try_left then
             local untried_peer_remains = failed_peers + 1 < upstream.count
             if untried_peer_remains then
-                -- The budget has promised this request one retry. If the current retry was exempt, that promise is still unused.
+                -- Ask the retry budget to promise one more retry. That is not needed if the current retry was exempt, because the promise
+                -- that the request already holds is then still unused.
                 grant_another_try = exempt_from_budget or runtime:may_retry()
             end
-            -- Even the last untried peer needs a further try in case it is a NodePort that passes the connection to a dead pod.
+            -- With a short connect timeout, grant a try even if no untried peer remains or the budget promises none. The try that starts
+            -- now may time out early, because a NodePort has passed it to a dead pod.
             if may_time_out_early and not got_response and upstream.count > 1 then
                 grant_another_try = true
             end
@@ -695,7 +716,7 @@ function _M.new(deps)
 
     -- This is the handler that nginx calls before each try.
     return function()
-        -- If no peer is set, nginx uses the pool's fallback server, which responds with 503.
+        -- If this handler returns without a peer, nginx uses the pool's local fallback server, which responds with 503.
         local id = routed_upstream()
         if not id and deps.claim then
             id = deps.claim()
@@ -709,8 +730,8 @@ function _M.new(deps)
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)
         local must_give_up
-        -- A backend policy has a route's back-off, session and TLS settings. policy_tries.used stays false until this worker has seen a
-        -- request with such a policy. balance() may replace the upstream with a view of it that applies the policy.
+        -- policy_tries.used stays false until this worker has seen a request with a backend policy (see deps above). For such a request,
+        -- balance() returns a wrapper of the upstream, which picks the peer as the backend policy demands.
         if policy_tries.used then
             upstream, must_give_up = policy_tries.balance(upstream, failure, dropped)
         end

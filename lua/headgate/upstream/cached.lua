@@ -1,14 +1,16 @@
 --- Connects the `cache` filter to nginx's response cache and to the load balancer.
 --
--- nginx does not tell Lua when a cache lookup has missed. It just runs the balancer. This module needs that moment, for example to
--- enable stale-if-error, or to keep a cache-only request away from the backend. So it hides the request's upstream from the balancer:
+-- nginx does not tell Lua when a cache lookup has missed. It just runs the balancer. But this module must act at that moment. For example,
+-- if no backend is available, a request may be served only from the cache, and must not be proxied after a miss. To get called on a miss,
+-- the module hides the request's upstream from the balancer:
 --
---   1. The router stores the upstream's ID in `handover`, where the balancer normally reads it.
+--   1. The router stores the upstream's ID in `handover`, the state that a request carries from phase to phase. The balancer normally
+--      reads the ID there.
 --   2. begin() removes the ID from there, and nginx looks up the request in the cache.
 --   3. On a miss, the balancer finds no ID and calls claim(), which puts it back. On a hit, the filter calls resume() to put it back.
 --
--- The balancer also calls claim() when nginx refreshes a stale entry in the background. Such an update is a subrequest of the client's
--- request. It has no log phase, and ends before the client's request.
+-- nginx can also serve a stale entry and refresh it meanwhile. This "background update" is a subrequest of the client's request, and the
+-- balancer calls claim() for it too. It has no log phase, and ends before the client's request.
 local download = require "headgate.ffi.download"
 local entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
@@ -21,13 +23,13 @@ local _M = {}
 local WATCH_SECONDS = 0.2 -- the interval at which watch() checks the size of a download
 local NO_RESPONSE_STATUS = 0 -- the status of a request that has received no response from a backend
 
---- Create the functions of pdk.builtin.cache.
+--- Create the object that the cache filter uses as pdk.builtin.cache.
 -- @tparam table deps
 --   ngx       the ngx API
 --   get, set  read and write nginx variables; see variable.lua
---   handover  passes values between the nginx phases of a request (route/handover.lua): set_upstream(id) stores the upstream's ID,
---             upstream() reads it, and place() returns an ID of the current request or subrequest, which is unique in this worker
---   peers     counts the requests in flight to each upstream; see peers.lua
+--   handover  set_upstream(id) stores the upstream's ID, and upstream() reads it. place() returns a "request ID", which identifies the
+--             current request or subrequest within this worker. See route/handover.lua.
+--   peers     counts the requests in flight to each upstream, to enforce its concurrency limit; see peers.lua
 --   tries     holds each request's backend policy (timeouts, retries and TLS); see policy/tries.lua
 --   space     the size of the cache in bytes
 --   free      function() returns how many bytes may still be written to the cache's disk
@@ -75,7 +77,8 @@ function _M.new(deps)
         handover.set_upstream(nil)
     end
 
-    --- Put the upstream back into `handover`, so that the later phases count the request for it.
+    --- Put the upstream back into `handover`, so that the later phases count the request for it. The upstream of a cache_only request stays
+    -- hidden for good, because that request never reaches a backend.
     function self.resume(lookup)
         if lookup.upstream_is_hidden and not lookup.cache_only then
             lookup.upstream_is_hidden = false
@@ -86,7 +89,8 @@ function _M.new(deps)
     --- The balancer calls this when a request or its background update needs the backend.
     -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        -- entry.owner() returns the ID of the client's request, even when it is called in a background update.
+        -- `lookups` is indexed by the ID of the client's request. entry.owner() returns that ID, even in a background update. So the two
+        -- IDs below differ exactly in a background update.
         local main_request_id = layout_matches.cache and entry.owner()
         local lookup = lookups[main_request_id]
         local request_id = current_request_id()
@@ -111,7 +115,8 @@ function _M.new(deps)
         return lookup.upstream_id or nil
     end
 
-    --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
+    --- Undo a side effect of stale-if-error: if the hook from claim() has discarded a 5xx response, put its status back into
+    -- $upstream_status.
     function self.restore_status(lookup)
         if lookup.drops_errors then
             local restore_dropped_status = native.hooks().dropped
@@ -119,8 +124,9 @@ function _M.new(deps)
         end
     end
 
-    --- Runs in nginx's header filter phase for a request that has no filter state of its own. It only acts for a background update,
-    -- and then lets the cache filter decide whether to store the new response.
+    --- The header filter for background updates. It lets the cache filter decide whether to store the new response. A subrequest runs none
+    -- of the route's filters, so the proxy calls this function for every response that has no filters. It ignores those that are not
+    -- background updates.
     function self.header()
         local lookup = layout_matches.cache and lookups[entry.owner()]
         if lookup and lookup.update_request_id == current_request_id() then
@@ -169,9 +175,10 @@ function _M.new(deps)
         if lookup.update_request_id then
             deps.tries.stop_sharing_policy(lookup.update_request_id)
         end
-        -- Suppose that this request waited while another request filled the cache, and that its client disconnected meanwhile. Then neither
-        -- claim() nor resume() has put the upstream back, so the log phase does not know which upstream's concurrency slot to release.
-        -- Release the slot here. Also clear $headgate_peer, which says that the request holds a slot.
+        -- A request may hold a place in its upstream's concurrency limit. The log phase normally releases that place, but cannot while the
+        -- upstream is hidden. It is still hidden if the client has left while the request waited for another request to fill the cache,
+        -- because neither claim() nor resume() has run then. So release the place here, and clear $headgate_peer, which says that the
+        -- request holds one.
         if lookup.upstream_is_hidden and not lookup.cache_only then
             deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
             ngx.var.headgate_peer = ""

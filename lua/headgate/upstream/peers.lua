@@ -1,13 +1,15 @@
---- A worker's registry of upstreams and their peers (endpoints). It holds the "runtime" of each upstream, which tracks the health
--- and load of its peers (runtime.lua). It also applies the ejections that other workers publish, and does the periodic maintenance.
+--- A worker's registry of upstreams and their peers (endpoints). It holds the "runtime" of each upstream, an object that tracks the health
+-- and load of its peers (runtime.lua). A worker creates a runtime when it first loads the upstream, so it may have none for some upstreams.
 --
--- An ejection temporarily takes a failing peer out of service. Workers announce such changes as numbered events (ejections.lua).
+-- The registry also keeps the runtimes in step with the other workers. For example, a worker that sees a peer fail repeatedly "ejects" it,
+-- which takes the peer out of service for a while. That worker writes the ejection into a shared dict, and publishes a numbered event with
+-- the key "<upstream ID>|<peer address>" (ejections.lua). The other workers read the event in apply_events(), and eject the peer too.
 
--- A retry budget limits the retries of all workers to one upstream. The worker that creates a budget publishes an event, which has this
--- name in place of a peer's address. The other workers then start to use the same budget (join_budget).
+-- A retry budget limits the retries of all workers to one upstream. The worker that creates a budget publishes an event with this name in
+-- place of the peer's address, as in "shop/web/80|retries". The other workers then start to use the same budget (join_budget).
 local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
-local base = require "headgate.upstream.runtime"
+local runtime_module = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe" -- adds the method describe() to all runtimes
 local members = require "headgate.upstream.runtime.members"
 local requests = require "headgate.upstream.runtime.requests"
@@ -17,15 +19,15 @@ local ipairs, pairs = ipairs, pairs
 
 -- These constants of runtime/requests.lua are re-exported for the modules that use the registry.
 local _M = {
-    -- Markers in the nginx variable $headgate_peer, which tells the log phase how a request was balanced.
+    -- Parts of the nginx variable $headgate_peer, by which the log phase learns that a request was admitted, or why the balancer gave up.
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
     TOO_LARGE = requests.TOO_LARGE,
     -- The status that nginx reports for a response that is not HTTP.
     NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
-local peers_by_address = base.peers_by_address
-local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, base.NONE
+local peers_by_address = runtime_module.peers_by_address
+local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, runtime_module.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
@@ -40,7 +42,7 @@ local ALL_KEYS = 0 -- For a shared dict's get_keys(), 0 means no limit.
 -- The defaults for the optional dependencies of new().
 local function noop() end
 local function single_worker() return 1 end
-local function run_only_when_called(cleanup) return cleanup end -- the default for `defer`: the cleanup never runs by itself
+local function run_only_when_called(cleanup) return cleanup end -- for `defer`: the caller gets its cleanup back, and must run it itself
 
 --- Create the registry.
 -- @tparam table deps
@@ -63,9 +65,9 @@ function _M.new(deps)
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
         semaphore = deps.semaphore,
         runtimes = {}, -- by upstream ID
-        any_counted = false, -- becomes true when any upstream counts its requests in flight
+        any_counted = false, -- tells the router that some upstream counts its requests in flight; set by runtime/members.lua
         renewed_at = deps.now(), -- when sweep() last renewed the shared counters
-        reported_requests = {}, -- each upstream's request count at the time when it was last marked as used
+        reported_requests = {}, -- by upstream ID, the value of runtime.requests when renew() last reported the upstream as used
         workers = deps.workers or single_worker,
         get = deps.get or noop,
         client_closed = deps.client_closed or noop,
@@ -76,10 +78,10 @@ function _M.new(deps)
             dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
         }),
     }
-    -- Each runtime must reach this registry as runtime.registry. To save memory, the runtimes do not store that field themselves. They
-    -- inherit it from `class`, a copy of their methods (base.class) with the field added.
+    -- Each runtime reads this registry as runtime.registry. To save memory, the runtimes do not store that field, but inherit it from
+    -- `class`. So `class` is a copy of the methods and default values of all runtimes, with the field `registry` added.
     local class = { registry = self }
-    for name, value in pairs(base.class) do
+    for name, value in pairs(runtime_module.class) do
         class[name] = value
     end
     self.runtime_metatable = { __index = class }
@@ -100,7 +102,7 @@ end
 --- Get or create the runtime of an upstream, and apply its configuration.
 -- @tparam string id
 -- @tparam table config the upstream as the daemon pushed it
--- @treturn table the runtime. Its fields ready and draining are new lists of its peers.
+-- @treturn table the runtime, with new lists in its fields `ready` (the normal peers) and `draining` (such as pods that are shutting down)
 function _M:runtime(id, config)
     local runtime = self.runtimes[id]
     if not runtime then
@@ -117,8 +119,9 @@ end
 -- @tparam boolean|nil has_ejection one of its peers is ejected; see list_used_upstreams()
 -- @treturn table|nil nil if the pushed upstream is invalid
 function _M:describe_unloaded(id, config, has_ejection)
-    -- If peers may be ejected or down, or requests may be queued, only a runtime can work out the numbers, so build a temporary one.
-    -- Otherwise all peers are healthy, and counting them is enough.
+    -- Usually all peers are healthy and no request is queued, so counting the peers is enough. In three cases, only a runtime can work out
+    -- the numbers: a peer is ejected, the daemon has marked peers as down, or the upstream counts its requests and so may have a queue.
+    -- Build a temporary runtime then.
     if has_ejection or config.down or members.tracks_requests(config) then
         local temporary = new_runtime(self, id)
         local is_valid = pcall(temporary.update, temporary, config)
@@ -146,7 +149,7 @@ end
 
 --- Apply what other workers have published: ejections, peers to watch, and retry budgets.
 function _M:apply_events()
-    local read_all_events = self.ejections:read_events(function(key)
+    local is_up_to_date = self.ejections:read_events(function(key)
         local id, address = ejections.split(key) -- The key has the form "ID|address".
         local runtime = self.runtimes[id]
         if runtime and address == RETRY_BUDGET_EVENT then
@@ -161,7 +164,7 @@ function _M:apply_events()
             end
         end
     end)
-    if not read_all_events then
+    if not is_up_to_date then
         self:refresh_all_peers()
     end
 end
@@ -180,8 +183,8 @@ function _M:finished(id, status, get)
     if not runtime then
         return
     end
-    -- Most requests need no work here. The runtime only examines statuses that may indicate a failure, unless it must see every
-    -- request, for example to count the requests in flight.
+    -- Most requests have succeeded and need no work here. Process a request if its status may indicate a failure. Some runtimes must see
+    -- successful requests too (examines_all_requests), for example to decrement a count of requests in flight.
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)
     end
@@ -192,7 +195,8 @@ local function has_new_requests(self, runtime)
     return runtime.requests ~= (self.reported_requests[runtime.id] or 0)
 end
 
--- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests as used.
+-- Keep the shared counters of the upstreams from expiring. Also report each upstream with new requests as used, by writing the key
+-- "used/<ID>" into the shared dict. list_used_upstreams() reads those keys, in whichever worker it runs.
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
@@ -226,14 +230,14 @@ end
 -- @tparam function|nil exists function(id) reports whether an upstream still exists. Pass nil if nothing was deleted.
 -- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
-    self.counters:ensure_slot() -- claims this worker's place in the shared counters, if none was free before
+    self.counters:ensure_slot() -- Each worker needs a slot in the shared counters. If none was free so far, try again.
     if self.counters:events() ~= self.ejections.last_read_event then -- there are unread events
         self:apply_events()
     end
     local now = self.now()
     local is_renewal_due = now - self.renewed_at >= RENEW_SECONDS
-    -- forget_deleted and renew yield, and requests may then add runtimes. So these functions iterate over a copy of the IDs, which is only
-    -- made if one of them will run.
+    -- forget_deleted and renew yield, so requests may add runtimes while they run. They must therefore iterate over a copy of the IDs. The
+    -- next loop fills that copy, but only if one of the two functions will run.
     local ids
     if exists or is_renewal_due then
         ids = {}
@@ -296,7 +300,7 @@ end
 --   refused     retries that the budget did not allow
 --   ejections   peers that were ejected
 --   returns     peers that came back after an ejection
---   broken      requests that the circuit breaker rejected with 503
+--   broken      requests that the upstream's concurrency limit (its circuit breaker) rejected with 503
 --   overflowed  requests that the queue rejected with 503
 function _M:take_counts(report)
     for id, runtime in pairs(self.runtimes) do

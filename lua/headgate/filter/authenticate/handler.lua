@@ -3,9 +3,12 @@
 --
 -- For example, this configuration requires a JWT or an API key:
 --   conf = { list = { { policy = "shop/login", methods = { { jwt = {...} }, { apikey = {...} } } } } }
--- Each element of `list` is a policy_conf. hooks.build turns each element of its `methods` into an authenticator, a table that pairs the
--- method's hooks with the method's settings (see new_authenticator). An authenticator that accepts a request returns the client's claims,
--- as in a JWT: { iss = "idp", sub = "alice" }.
+-- Each element of `list` is called a policy_conf here. hooks.build turns each element of its `methods` into an "authenticator", a table
+-- with the method's hooks (authenticator.hooks) and the method's settings (authenticator.conf). An authenticator that accepts a request
+-- returns the client's claims, as in a JWT: { iss = "idp", sub = "alice" }.
+--
+-- Some methods return the same claims table for all requests with the same credentials. For their authenticators, two caches hold what this
+-- file derives from such a table: keys_by_claims and user_names_by_claims. For other authenticators, these fields are nil or false.
 --
 -- docs/internals/pdk.md describes the request object `r`, and the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -26,8 +29,8 @@ local METHOD_MODULES = {
 }
 local EMPTY, WEAK_KEYS = {}, { __mode = "k" }
 
---- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks.
--- The unused second argument is the route.
+--- Return one fingerprint for each policy. The router compares the fingerprints of two routes to tell whether they enforce the same checks.
+-- serialize() turns settings into a string, and the unused second argument is the route.
 function _M.checks(conf, _, serialize)
     local fingerprints = {}
     for i, policy_conf in ipairs(conf.list) do
@@ -77,15 +80,13 @@ local function build_identity_key(authenticator, claims)
     if sub ~= "" then
         key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
     end
-    -- Some methods return the same claims table for many requests. Their authenticators cache the key, indexed by that table.
     if authenticator.keys_by_claims then
         authenticator.keys_by_claims[claims] = key
     end
     return key
 end
 
---- Put the user name into the access log. With several policies, the most specific policy's user is logged.
--- user_names_by_claims is a cache that exists only for methods that return the same claims table for many requests.
+--- Put the user name into the access log. With several policies, this runs for each of them, and the last and most specific one wins.
 local function log_user(authenticator, claims, r)
     local name = authenticator.user_names_by_claims and authenticator.user_names_by_claims[claims]
     if not name then
@@ -99,7 +100,8 @@ local function log_user(authenticator, claims, r)
     end
 end
 
---- Store in the request the identity that one policy has established, for later filters such as the response cache.
+--- Store in the request the identity that one policy has established, for later filters such as the response cache. This function returns
+-- nil, which tells the caller of try_methods that the request may go on.
 local function record_identity(policy_conf, authenticator, claims, r)
     local cached_key = authenticator.keys_by_claims and authenticator.keys_by_claims[claims]
     local key = cached_key or build_identity_key(authenticator, claims)
@@ -109,7 +111,8 @@ local function record_identity(policy_conf, authenticator, claims, r)
         r.unnamed = true
         key = authenticator.key_prefix .. "\0" .. authenticator.unique_id()
     end
-    -- Store the claims under the policy's name, as in r["shop/login"]. A separate table would cost an allocation for each request.
+    -- Store the claims under the policy's name, as in r["shop/login"], where later filters find them through r:claims_of(). A separate
+    -- table would cost an allocation for each request.
     r[policy_conf.policy] = claims
     -- The Gateway's policies run first, and the route's policies last. So r.claims ends up with the claims of the most specific policy, and
     -- r.identity with the concatenated keys of all policies.
@@ -120,7 +123,8 @@ local function record_identity(policy_conf, authenticator, claims, r)
     end
 end
 
---- Append a string, or a list of strings, and skip duplicates. The list also serves as the set of its own values.
+--- Append a string or a list of strings to `list`, and skip duplicates. `values` may also be nil. To find duplicates, each string is also
+-- stored as a key: { "a", a = true }.
 local function append_unique(list, values)
     if type(values) ~= "table" then
         values = { values }
@@ -186,7 +190,7 @@ local function reject(policy_conf, failures, r)
             append_unique(challenges, challenge)
         end
     end
-    -- Record the rejection. All authenticators share the same `verdicts` object.
+    -- Record the rejection in the logs and metrics. All authenticators share one `verdicts` object, so the first one will do.
     local reason, detail = rejection_reason(policy_conf, failures, status)
     policy_conf.authenticators[1].verdicts.refused(r, policy_conf.policy, "authenticate", reason, detail)
     -- Let a method send the response itself, for example a redirect to its login page. Skip that if another method has failed:
@@ -244,23 +248,25 @@ end
 --- Merge a method's optional hooks, `early` and `header`, into the filter's configuration for one route.
 local function add_optional_hooks(conf, authenticator)
     local hooks, method_conf = authenticator.hooks, authenticator.conf
-    -- The router has a fast path in which it runs filters directly. The route can use it only if every method has the hook `early`, and
-    -- returns true from it.
+    -- On the router's fast path, the router runs a route's filters itself, which saves an internal redirect in nginx. A filter or method
+    -- allows that by returning true from its hook `early`. The route can use the fast path only if every method allows it.
     if conf.allows_fast_path then
         conf.allows_fast_path = hooks.early and hooks.early(method_conf) or false
     end
-    -- The `header` hooks of all methods run when the response headers are sent.
+    -- The `header` hooks of all methods run when the response headers are sent. The wrapper returns nothing, so the chain never stops
+    -- early.
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(method_conf, r) end)
     end
 end
 
---- Let a method show its own 403 page if the allow filter rejects a client that the method has authenticated.
+--- Let a method show its own 403 page to a client that it has authenticated, but that the policy's `allow` rules reject. The filter for
+-- those rules calls route.show_forbidden, which returns true if it has sent a page.
 local function offer_forbidden_page(route, policy_conf, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[policy_conf.policy]
-        -- Another method of the policy may have accepted the client. This authenticator's cache, keys_by_claims, tells the cases apart: it
-        -- only has entries for claims that this authenticator has returned.
+        -- The claims may come from another method of the same policy. They come from this method exactly if they are in its cache
+        -- keys_by_claims. Every method with the hook `forbidden` has that cache.
         local accepted_by_this_method = claims and authenticator.keys_by_claims[claims]
         return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
@@ -287,8 +293,7 @@ function _M.new(pdk)
         if method_hooks.build then
             method_hooks.build(method_conf, route, policy_conf, owner)
         end
-        -- Some methods return the same claims table for many requests. Only then is it worth caching values by that table.
-        local reuses_claims = method_hooks.remembers
+        local reuses_claims = method_hooks.remembers -- true if the method returns the same claims table for many requests
         return {
             hooks = method_hooks,
             conf = method_conf,
@@ -318,17 +323,18 @@ function _M.new(pdk)
         return authenticators
     end
 
-    -- Compile the configuration that the daemon has pushed into one function, conf.check, which returns true if it has sent a response.
-    -- `owner` is the level at which the policies are attached, such as the Gateway or the route.
+    -- Compile the configuration that the daemon has pushed into one function, conf.check. It checks the policies in order, and returns true
+    -- as soon as one of them has sent a response.
+    -- `owner` is not an object, but a number for the level at which the policies are attached, such as the Gateway or the route.
     function hooks.build(pushed_conf, route, owner)
         local conf = { list = pushed_conf.list, allows_fast_path = true }
         route.claims_from = route.claims_from or {}
         for _, policy_conf in ipairs(conf.list) do
             policy_conf.authenticators = build_authenticators(conf, route, policy_conf, owner)
 
-            -- route.claims_from tells later filters where to find the claims for a policy: it maps the policy's name to the name of the
-            -- policy that has authenticated the client. This policy maps to itself. Its `heirs` map to it too: those are policies without
-            -- an `authenticate` block, such as a route's policy that only has `allow` rules.
+            -- Later filters need the client's claims for a policy, and route.claims_from tells them under which policy's name to find
+            -- those. This policy maps to itself. Its `heirs` map to it too: they are more specific policies without an `authenticate`
+            -- block. For example, a route's policy that only has `allow` rules uses the claims from its Gateway's policy.
             route.claims_from[policy_conf.policy] = policy_conf.policy
             for _, heir_name in ipairs(policy_conf.heirs or EMPTY) do
                 route.claims_from[heir_name] = policy_conf.policy
@@ -336,6 +342,7 @@ function _M.new(pdk)
 
             local first_authenticator = assert(policy_conf.authenticators[1])
             conf.check = chain(conf.check, function(r)
+                -- r:exempt is true if the request matches the policy's `except` list. It then passes without credentials.
                 return not r:exempt(policy_conf) and try_methods(policy_conf, first_authenticator, nil, r)
             end)
         end
@@ -344,7 +351,7 @@ function _M.new(pdk)
 
     -- Handle a request for one of the OIDC paths, such as the login callback.
     function hooks.serve(r)
-        -- All routes of a host share these paths, so collect the logins of all of them.
+        -- All routes of a host share these paths, so collect the OIDC logins of every route on the host that has one.
         local oidc_configs = {}
         for _, route in ipairs(r:routes_with_paths("authenticate")) do
             append_oidc_configs(oidc_configs, route.steps.authenticate) -- this filter's configuration on that route
@@ -352,7 +359,7 @@ function _M.new(pdk)
         return oidc_configs[1] and hooks_by_method.oidc.serve(oidc_configs, r) -- nil if no route of this host has a login
     end
 
-    -- Tell the router whether this filter allows the router's fast path.
+    -- Tell the router whether this filter allows the fast path; see add_optional_hooks.
     function hooks.early(conf)
         return conf.allows_fast_path
     end

@@ -11,9 +11,11 @@ local _M = {}
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
 local MAX_BUFFERED_BODY = 64 * 1024
--- Two connection pools, which are upstream blocks of nginx.conf. A route with backend TLS has DEFAULT_HTTP2_TLS_POOL as its default pool
--- exactly if its backend speaks HTTP/2, so that name reveals the protocol. TLS_POOL_WITHOUT_KEEPALIVE reuses no connections.
+-- The two names below are connection pools, which are `upstream` blocks of nginx.conf.
+--
+-- The daemon gives a route with backend TLS this pool exactly if the backend speaks HTTP/2. This file only uses it to detect HTTP/2.
 local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
+-- The router may send a request to a Service with a concurrency limit through this pool, which never reuses a connection.
 local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
 
 local function seconds(ms)
@@ -52,7 +54,8 @@ function _M.new(pdk)
         end
     end
 
-    -- Buffer a small request body. Return true if the body is streamed instead, so that it cannot be sent again.
+    -- Make the request body available for a retry, if that is cheap. Return true if the body is streamed instead, so that it can be sent
+    -- only once.
     local function buffer_or_stream_body(r)
         local length = r.body_length()
         if length == 0 or not r:streams() then -- there is no body, or nginx buffers it anyway
@@ -71,14 +74,14 @@ function _M.new(pdk)
         conf.retry_statuses = conf.codes and " " .. concat(conf.codes, " ") .. " "
     end
 
-    -- Runs at the start of a request, and creates its policy. The TLS settings are looked up now, because a later filter may wait,
-    -- for example for an authentication server, and a configuration update could replace them in the meantime.
+    -- Runs at the start of a request, and creates its policy as r.delivery. The TLS settings are looked up this early on purpose. A later
+    -- filter may wait, for example for an authentication server, and a configuration update could replace the settings in the meantime.
     function hooks.first(conf, r)
         r.delivery = {
             began = pdk.now(),
             tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
             try = seconds(conf.tryMs), -- the timeout of one try
-            retries = conf.attempts,
+            retries = conf.attempts, -- despite its name, `attempts` does not include the first try
             codes = conf.retry_statuses,
             backoff = seconds(conf.backoffMs or 0), -- the pause before a retry
             session = conf.session,
@@ -103,16 +106,17 @@ function _M.new(pdk)
             return tries.begin(policy) -- hands the policy to the balancer
         end
         local http2 = r.route.pool == DEFAULT_HTTP2_TLS_POOL
-        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings. So call
-        -- tries.secure instead of tries.begin. It also hands the policy to the balancer, and returns a connection pool that is reserved for
-        -- these TLS settings. It returns nil if the settings are unusable.
+        -- With backend TLS, tries.secure hands the policy to the balancer, in place of tries.begin. It also returns a connection pool that
+        -- is reserved for these TLS settings, or nil if the settings are unusable. The separate pool is needed because a connection that
+        -- was verified with one route's settings must not be reused for a route with other settings. builtin.upstream() returns the
+        -- request's upstream.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics
         end
         -- nginx proxies to $hg_pool, which is "POOL" or "POOL/path?query". Replace only the pool.
         local current_pool, path_and_query = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
-        if current_pool ~= TLS_POOL_WITHOUT_KEEPALIVE then -- without reuse, a pool is safe with any TLS settings
+        if current_pool ~= TLS_POOL_WITHOUT_KEEPALIVE then -- that pool can stay, because it reuses no connections
             ngx.var.hg_pool = pool .. path_and_query
         end
     end

@@ -5,7 +5,7 @@
 --     program.server    its `locations` compete with the path of the Ingress rule
 --       program.paths   stands for the location of the Ingress rule itself, so its `locations` are nested in that path
 --
--- Each location and each `if` is a scope too.
+-- Each location and each `if` is a scope too. An argument of a directive that may contain variables, such as "${host}/a", is a template.
 local encode = require("headgate.pdk.text").encode
 local variables = require "headgate.filter.snippet.variables"
 
@@ -16,8 +16,8 @@ local _M = {}
 local EMPTY = {}
 -- The values of location.match, which are nginx's location modifiers.
 local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
--- A prefix location only counts if it has a minimum length (min_prefix_length in choose_location). These are the two extremes: any prefix
--- counts, or none does and only an exact location can match.
+-- Values for the argument min_prefix_length of choose_location. With ANY_LENGTH, every prefix location may match. With EXACT_ONLY, only an
+-- exact location may.
 local ANY_LENGTH, EXACT_ONLY = 0, math.huge
 local HOST_HEADER_VARIABLES = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
@@ -30,8 +30,8 @@ local INHERITED = {
     "errorPages", "noLog",
 }
 
---- Return a function(value, name) that escapes the value of the template variable `name`. $uri and regex captures such as $1 come from the
--- decoded path, so they must be percent-encoded again. Other variables stay unchanged.
+--- Return a function(value, name) that escapes the value of the template variable `name` for use in a URL. $uri and regex captures such as
+-- $1, whose names are digits, come from the decoded path, so they must be percent-encoded again. Other variables stay unchanged.
 -- `class` is a Lua character class of the characters to encode: "[?]" turns "a?" into "a%3F".
 local function new_escaper(class)
     return function(value, name)
@@ -45,7 +45,7 @@ end
 local escape_for_path = new_escaper("[%%?#\\]")
 local escape_for_query = new_escaper("[%%?#&+;]")
 
--- The URL of a redirect has only $uri escaped. Regex captures are inserted unchanged.
+-- The escaper for a directive such as `return 302 URL`. Unlike escape_for_path, it escapes only $uri, and inserts regex captures unchanged.
 local function escape_for_redirect(value, name)
     return name == "uri" and escape_for_path(value, name) or value
 end
@@ -59,9 +59,10 @@ local function set_of(list)
     return set
 end
 
---- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. An action is one directive
--- of a scope, and its `verb` says which, such as "if" or "rewrite". For such an action, the interpreter also tests the Host header without
--- its port, so that a client cannot evade the block by sending "example.com:80".
+--- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. A client could evade such
+-- a block by sending "example.com:80". So if action.bans_host is true, the interpreter also tests the Host header without its port.
+-- An action is one directive, such as set, if or rewrite, and action.verb says which. For an `if`, action.value is the variable that it
+-- tests, and action.scope is its block.
 local function bans_host(action)
     if action.verb ~= "if" or action.negated or not HOST_HEADER_VARIABLES[action.value] then
         return false
@@ -78,7 +79,8 @@ end
 -- Replace each template of a scope, such as "${host}/a", by a function of the request, and turn lookup lists into sets. compile(template,
 -- escape) returns that function; `escape` is optional, and is applied to the values of the template's variables.
 local function compile_templates(scope, compile)
-    -- Rules for request headers (input, send), response headers (set, add) and error_page.
+    -- The rules for request headers (input, send), for response headers (set, add) and of error_page. A rule may be limited to some
+    -- response statuses or media types. rule.name is the header's name; an error_page rule has none.
     for _, field in ipairs({ "input", "send", "set", "add", "errorPages" }) do
         for _, rule in ipairs(scope[field] or EMPTY) do
             rule.value = compile(rule.value)
@@ -99,7 +101,8 @@ local function compile_templates(scope, compile)
     -- set, if, return and rewrite.
     for _, action in ipairs(scope.actions or EMPTY) do
         action.bans_host = bans_host(action)
-        -- Only values that become a redirect URL need escaping. A rewrite redirects if it has a status.
+        -- Only values that become a redirect URL need escaping. The verb "redirect" is `return 302 URL`. A rewrite redirects if it has a
+        -- status, as in `rewrite ... permanent`.
         local escape
         if action.verb == "redirect" then
             escape = escape_for_redirect
@@ -119,10 +122,11 @@ end
 --- Prepare a program in place: compile its templates into functions, and resolve inheritance.
 function _M.prepare(program)
     local compile, header_readers = variables.compiler(program)
-    -- header_readers starts empty. compile() adds a function(r) to it for each header variable in a template, such as $http_origin.
+    -- header_readers maps each header variable that the templates use, such as "http_origin", to a function that reads it. It is filled as
+    -- compile() meets such variables. The filter uses it to save the client's values before another filter changes those headers.
     program.header_readers = header_readers
     program.named_locations = {} -- by name, such as "@fallback"
-    program.intercepts = {} -- the set of statuses that have an error_page
+    program.intercepts = {} -- the set of statuses that have an error_page in any scope
 
     local function prepare_scope(scope, outer)
         compile_templates(scope, compile)
@@ -131,7 +135,7 @@ function _M.prepare(program)
                 program.intercepts[status] = true
             end
         end
-        -- own_access keeps the allow/deny list that the block itself has, because `access` may be inherited below.
+        -- The loop below may give `access` the allow/deny list of an outer scope. own_access keeps only the list that this scope defines.
         scope.own_access = scope.access
         scope.outer = outer
         if outer then
@@ -148,7 +152,8 @@ function _M.prepare(program)
 
     local function prepare_locations(scope)
         for _, location in ipairs(scope.locations or EMPTY) do
-            -- A server-level location with proxy_pass leads to the Ingress's backend, so it inherits from program.paths.
+            -- A server-level location with proxy_pass (`proxies`) leads to the Ingress's backend. So it inherits from program.paths instead
+            -- of directly from the server.
             local goes_to_backend = location.proxies and scope == program.server
             prepare_scope(location, goes_to_backend and program.paths or scope)
             prepare_locations(location)
@@ -159,9 +164,9 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
-    -- As in ingress-nginx, an Ingress with auth-url must not inherit the server's add_header directives, and an Ingress with custom error
-    -- pages must not inherit its error_page directives. The daemon sets ownAdd in the first case, and ownErrorPages in the second. A scope
-    -- inherits only the fields that are nil, so an empty list is enough to prevent inheritance.
+    -- As in ingress-nginx, an Ingress with auth-url must not inherit the server's add_header directives. The daemon says so with ownAdd.
+    -- Likewise, ownErrorPages says that an Ingress with custom error pages must not inherit the server's error_page directives.
+    -- A scope inherits only the fields that are nil, so an empty list prevents the inheritance.
     if program.ownAdd then
         paths.add = paths.add or EMPTY
     end
@@ -175,11 +180,11 @@ function _M.prepare(program)
     prepare_locations(paths)
 end
 
---- Choose a location of a scope by nginx's rules: an exact match, else the first matching regex, else the longest prefix.
--- If the longest prefix is a preferred prefix ("^~"), the regexes are not tried.
+--- Choose one of a scope's locations by nginx's rules. An exact match wins, then the first matching regex, and then the longest prefix. The
+-- exception is a longest prefix that is preferred ("^~"): it also beats the regexes. Locations may be nested.
 -- @tparam table search
 --   path: the request's path
---   skipped: the set of locations to ignore
+--   skipped: the set of locations to ignore, because they have been returned already or their regex has failed
 --   run_regex(path, pattern): reports whether a regex matches
 --   normalize_prefix(prefix), normalize_path(path): prepare a prefix and a whole path for comparison, for example by lowercasing
 -- @tparam number min_prefix_length shorter prefixes are ignored. EXACT_ONLY rules out all prefixes and regexes.
@@ -229,13 +234,14 @@ local function lower_with_slash(path)
     return lower(sub(path, -1) == "/" and path or path .. "/")
 end
 
---- Return an iterator over the locations that match a path, in nginx's order of preference. The program need not be prepared.
+--- Return an iterator over all locations that match a path, with the one that nginx would choose first. nginx would run only that one, but
+-- the interpreter runs them all, so that a request cannot bypass a deny rule. This function also works before prepare() has run.
 -- @tparam table conf the filter's settings: program, and the route's path and pathType
 -- @tparam function run_regex function(path, pattern), which reports whether a regex matches
 -- @tparam boolean|nil loose ignore letter case and a trailing slash
 function _M.locations(conf, path, run_regex, loose)
     local program = conf.program
-    -- A route with a regex path ignores case, and so do its locations.
+    -- A route with a regex path ignores case, and so do the exact and prefix locations of its snippet.
     local ignores_case = loose or conf.pathType == "regex"
     local fold_case = ignores_case and lower or tostring -- tostring returns a string unchanged
     local search = {
@@ -243,8 +249,8 @@ function _M.locations(conf, path, run_regex, loose)
         normalize_prefix = fold_case,
         normalize_path = loose and lower_with_slash or fold_case,
     }
-    -- A server-level location must match at least as well as the route's own path. For example, `location /api` loses to the route
-    -- /api/v1. If the route has an exact path, only an exact location can win.
+    -- A server-level location competes with the route's own path, so its prefix must be at least as long. For example, `location /api` is
+    -- ignored on the route /api/v1. On a route with an exact path, only an exact server-level location can win.
     local min_prefix_length = conf.pathType == "exact" and EXACT_ONLY or #conf.path
     -- Each call returns the best location that has not been returned yet.
     return function()

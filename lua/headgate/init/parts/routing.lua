@@ -1,6 +1,9 @@
 --- Creates the routers, which find the route for a request from its listener, host and path.
 -- This file only wires modules together. The daemon pushes each virtual host as JSON into shared memory. A builder turns that JSON
 -- into Lua tables, a cache keeps them in this worker, and a router looks requests up in the cache.
+--
+-- There are two routers, each with its own builder and cache. The default router serves requests, and saves memory by dropping the fields
+-- of a route that requests do not need. The detailed router keeps all fields, for callers such as `headgate explain`.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_re = require "ngx.re"
@@ -37,8 +40,8 @@ local is_worker_retired = core.retired -- returns true once a reload has replace
 local has_host = core.has_host
 local sessions = balancing.sessions -- picks the backend of a sticky session
 
--- A virtual host comes either from Gateway API routes or from Ingresses. This builder handles the first kind itself,
--- and calls build_ingress_host for the second.
+-- A virtual host comes either from Gateway API routes or from Ingresses. This builder handles both: it builds the first kind itself, with
+-- `route` for each of its routes, and leaves the second kind to build_ingress_host.
 local build_host = gateway_hosts.builder({
     build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 })
@@ -59,8 +62,8 @@ local regex_budget = regex_time.new({
 })
 local re = regex.new(regex_budget.run) -- has find and match, like ngx.re
 
---- Like re.find, but responds with 503 if the regex engine fails. Rewrites use it, because without
--- the capture groups the backend would receive the wrong path.
+--- Like re.find, but responds with 503 if the regex engine fails. Rewrites use it, because without the capture groups the backend would
+-- receive the wrong path. The unused fourth argument only keeps the signature of ngx.re.find.
 local function find_or_respond_503(subject, pattern, options, _, capture_group)
     local from, to, err = re.find(subject, pattern, options, nil, capture_group)
     if err then
@@ -79,27 +82,28 @@ end
 local default_router = new_router(hosts)
 
 -- The listeners of all Gateways, with their ports, hostnames and CAs for client certificates.
-local listener_table = listeners.new({
+local gateway_listeners = listeners.new({
     state = state, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
 })
 
--- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
+-- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account. The default router is
+-- exported without this wrapper, because some of its users run during the TLS handshake, before there is a request. init/phases/route.lua
+-- wraps it for requests.
 local function make_listener_aware(inner_router, skip_client_certificates)
     local listener_router = listener_requests.router({
-        listeners = listener_table, router = inner_router, get = get_variable, get_integer = variables.get_integer,
+        listeners = gateway_listeners, router = inner_router, get = get_variable, get_integer = variables.get_integer,
         connection = connection, destination = client_socket.destination, skip_client_certificates = skip_client_certificates,
     })
     return reserved.router(listener_router, config.reserved, get_variable)
 end
 
--- To save memory, the default router drops the fields of a route that requests do not need. The detailed router keeps all fields,
--- for callers such as `headgate explain`. The detailed router only describes requests and never admits one, so it need not check
--- client certificates.
+-- The detailed router. The build_whole_* functions keep all fields of a route.
 local build_detailed_host = gateway_hosts.builder({
     build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
     dict = dict, decode = cjson.decode,
 })
 local detailed_hosts = state:kind("host", build_detailed_host)
+-- This router only describes requests and never admits one, so it need not check client certificates.
 local skip_client_certificates = true
 local detailed_router = make_listener_aware(new_router(detailed_hosts), skip_client_certificates)
 
@@ -109,10 +113,11 @@ return {
     re = re,
     find_or_respond_503 = find_or_respond_503,
     router = default_router,
-    listeners = listener_table,
+    listeners = gateway_listeners,
     make_listener_aware = make_listener_aware,
+    -- current_port(config_version) describes the port on which the current request has arrived, or returns nil.
     current_port = listener_requests.current_port({
-        listeners = listener_table, get = get_variable, get_integer = variables.get_integer,
+        listeners = gateway_listeners, get = get_variable, get_integer = variables.get_integer,
     }),
     detailed_router = detailed_router,
 }

@@ -4,10 +4,11 @@
 --      a secret, so a client cannot forge a key for another cluster.
 --   2. The cluster's consistent hash ring maps the whole key to a peer, the key's "owner".
 --
--- A key without a tag was issued when the upstream had only one cluster. It is replaced with a tagged key for the same peer.
--- Anybody can forge an untagged key, so such a key works only while that cluster is in use: it has a weight above 0, or is a standby.
+-- A key without a tag was issued when the upstream had only one cluster, and still belongs to that cluster. The client then gets a tagged
+-- key for the same peer. Anybody can forge an untagged key, and must not reach a retired cluster that way. So such a key works only while
+-- its cluster is `in_use`, which means that the cluster has a weight above 0 or is a standby for the others.
 --
--- `ctx` is the balancer's state for the current choice. ctx.tried is the set of addresses that have already failed this request.
+-- `ctx` is the balancer's state for the current try. ctx.tried is the set of addresses that have already failed this request.
 local directory = require "headgate.upstream.affinity.directory"
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
@@ -17,7 +18,7 @@ local _M = {}
 local mt = { __index = _M }
 
 local TAG_LENGTH = 12
--- The second argument of choice:search() is a text whose hash chooses the cluster. With nil, the weights choose it.
+-- choice:search(ctx, text, callback) chooses a cluster by the hash of `text`. Without a text, it chooses by the clusters' weights.
 local CHOOSE_BY_WEIGHT = nil
 -- How many random keys are tried to find one whose peer is available.
 local NEW_KEY_ATTEMPTS = 20
@@ -34,7 +35,8 @@ local function begin_session(self, cluster, ctx)
     if #cluster.ready == 0 then
         return nil
     end
-    local use_ingress_nginx_hashing = self.jar.compatible -- self.jar reads and sends the cookie.
+    -- self.jar reads and sends the cookie. jar.compatible is true if a key must select the same peer here as it does in ingress-nginx.
+    local use_ingress_nginx_hashing = self.jar.compatible
     local ring = ring_of(cluster, self.crc32, use_ingress_nginx_hashing)
     for _ = 1, NEW_KEY_ATTEMPTS do
         local key = random_key(self, cluster)
@@ -44,7 +46,8 @@ local function begin_session(self, cluster, ctx)
             return peer
         end
     end
-    -- No key has hashed to an available peer. Use a substitute peer, so that the cluster still gets its share of new sessions.
+    -- No key has hashed to an available peer. The cluster must still get its share of new sessions. So issue a key anyway, and use the next
+    -- available peer on the ring in place of the key's owner.
     local key = random_key(self, cluster)
     local peer = ring:pick_ready(key, ctx)
     if peer then
@@ -56,10 +59,11 @@ end
 --- Create the affinity of an upstream.
 -- @tparam table options
 --   jar       reads the cookie from the request, and sends it with the response
---   cookie    the cookie's settings. With changeOnFailure, a session moves for good when its peer fails.
---   id        the upstream's ID
---   key       only if the upstream balances by hash: reads the text to hash for a request without a session
---   kind      identifies this kind of affinity for the caller
+--   cookie    the cookie's settings. cookie.key is the secret for the tags. With changeOnFailure, a session whose peer fails is
+--             replaced by a new session, instead of returning to that peer later.
+--   id        the upstream's ID; it serves as the secret if cookie.key is missing
+--   key       unrelated to session keys. If the upstream balances by hash, hashed.pick() reads the text to hash from this object.
+--   kind      lets affinity.lua recognize two affinities of the same kind
 --   ngx, random, crc32
 --   clusters  the upstream's clusters
 --   first     the name of the cluster to which untagged keys belong
@@ -98,9 +102,10 @@ local function send_tagged_key(self, peer)
     end
 end
 
---- Look up the session in the request's cookie. ctx.cluster, if set, is the only cluster that the request may use.
--- @treturn table|nil the peer to use
--- @treturn boolean|nil true if the caller must not begin a new session, even if this request needs another peer
+--- Look up the session in the request's cookie. A test request may be restricted to one cluster (ctx.cluster). Its session is then ignored
+-- if it is in another cluster.
+-- @treturn table|nil the peer to use, or nil if the session has none for this request
+-- @treturn boolean|nil only matters without a peer: true if the client must keep its cookie, so that no new session may begin
 local function resume_session(self, ctx)
     local key, is_ingress_nginx_format = self.jar:read()
     if not key then
@@ -115,16 +120,18 @@ local function resume_session(self, ctx)
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local owner_is_at_limit = owner.full -- it has its maximum of concurrent requests, which is no failure
-    -- resumable(peer, excluded) reports whether a peer can serve an existing session. A peer in the optional set `excluded` cannot.
+    -- resumable(peer, tried) is false if the peer is unavailable, for example ejected, or if it is in the optional set `tried`.
     local owner_has_failed = not resumable(owner, ctx.tried) and not owner_is_at_limit
-    -- Keep the cookie if the owner can probably serve the client's next request. That is the case if the owner is merely busy.
-    -- It is also the case if the owner has failed only this request and is still up, unless changeOnFailure is set.
+    -- Keep the cookie if the owner can probably serve the client's next request. It probably can in two cases: it is merely busy, or it is
+    -- still up, even if it has just failed this request. With changeOnFailure, only the first case counts.
     local keep_cookie = owner_is_at_limit
     if not keep_cookie then
         local owner_is_up = resumable(owner)
         keep_cookie = owner_is_up and not self.change_on_failure
     end
     if owner_has_failed then
+        -- Normally another peer of the same cluster stands in for the owner, below. In these cases, let the caller choose among all
+        -- clusters instead.
         local must_choose_cluster_again = self.change_on_failure or not cluster.in_use or self.choice:has_failed_repeatedly(cluster, ctx)
         if must_choose_cluster_again then
             return nil, keep_cookie
@@ -145,7 +152,8 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
         -- Try to begin a session in each cluster, the best one first.
         peer = self.choice:search(ctx, CHOOSE_BY_WEIGHT, self.begin_session_in)
     end
-    -- If there is still no peer, let the load-balancing algorithm pick one, and leave the cookie as it is.
+    -- There is no peer yet if the client keeps a session that cannot serve this request, or if no session could begin. Then hashed.pick()
+    -- lets the load-balancing algorithm pick a peer, and the cookie stays as it is.
     return peer or hashed.pick(self, upstream, ctx, pick_by_algorithm)
 end
 

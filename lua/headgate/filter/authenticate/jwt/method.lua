@@ -2,6 +2,8 @@
 --
 -- The authenticate filter calls hooks.build once for each route, hooks.identify for each request `r`, and hooks.refuse if no
 -- authentication method of the policy accepts the request. `conf` holds the policy's JWT settings (jwt.Conf in Go).
+--
+-- A "credential" is the whole value of the header or cookie, such as "Bearer eyJ...". The token is that value without "Bearer ".
 local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
 local memory = require "headgate.pdk.memory"
@@ -11,14 +13,16 @@ local OTHER_ISSUER = require("headgate.filter.authenticate.token").OTHER_ISSUER
 
 local _M = { title = "a JSON Web Token" }
 
--- Each worker caches verified tokens. The TTL limits how long a token is still accepted after the worker has learned that its signing
--- key was withdrawn. The cache holds about 4,000 tokens of 800 bytes.
+-- Each worker caches verified tokens. The cache holds about 4,000 tokens of 800 bytes. A cache key consists of a hash of the settings and
+-- the end of the token. That hash changes when the daemon pushes other signing keys, which invalidates the cached tokens at once. But a
+-- worker can also fetch new keys from the identity provider by itself. The TTL limits how long a token with a withdrawn key is accepted
+-- then.
 local CACHE_TTL_SECONDS = 60
 local CACHE_BYTES = 8 * 1024 * 1024
--- The cache key uses only the end of the token, which belongs to its signature. On a hit, the whole token is compared.
+-- The end of the token is enough for the cache key, because it belongs to the signature. On a hit, the whole token is compared.
 local LAST_24_CHARACTERS = -24 -- as a start index for sub()
--- The cache takes a version with each entry, and ignores entries of other versions. This module always passes the same version, because
--- its cache keys already change with the settings and the signing keys.
+-- The cache takes a version of the configuration with each call, and drops its entries when that version changes. The hash in the cache key
+-- makes this unnecessary here, so the version never changes.
 local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
 local RETRY_AFTER = { [429] = 1, [503] = 5 } -- seconds, by HTTP status
@@ -38,7 +42,7 @@ local function find_cookie(header, name)
 end
 
 --- Read the header (conf.header) or the cookie (conf.cookie) in which the policy expects the token.
--- @return its value, such as "Bearer eyJ...", or nil. A long value may be a view of nginx's memory that behaves like a string.
+-- @return the credential, or nil. A long one may be a "view": an object that behaves like a string, but points into nginx's memory.
 -- @treturn number a count that is above 1 if the client has sent the header or cookie more than once
 local function read_credential(conf, r)
     if conf.uses_authorization_header then -- nginx itself rejects a second Authorization header
@@ -71,9 +75,10 @@ function _M.new(pdk)
     local providers = provider_registry.new(pdk)
     local cache = memory.new(pdk.now, CACHE_BYTES)
     local hooks = {
-        -- The router may run this method itself, which saves the internal redirect to the nginx location that runs filters.
+        -- This method allows the router's fast path, on which the router runs a route's filters without an internal redirect in nginx.
         early = function() return true end,
-        -- Requests with the same token get the same claims table, so the filter may cache values that it derives from that table.
+        -- This flag tells the authenticate filter that requests with the same token get the same claims table. The filter then caches
+        -- values that it derives from that table.
         remembers = true,
     }
 
@@ -86,7 +91,9 @@ function _M.new(pdk)
         for _, claim in ipairs(conf.optionalClaims or {}) do
             conf.optional[claim] = true
         end
-        if conf.header then -- The backend receives the token, so tell the response cache that this header is a credential.
+        -- The token's header goes on to the backend, whose response may depend on it. The cache filter reads route.credentials, and treats
+        -- the headers in that set as credentials.
+        if conf.header then
             route.credentials = route.credentials or {}
             route.credentials[conf.header] = true
         end
@@ -127,8 +134,8 @@ function _M.new(pdk)
     -- Return the token's claims; nil if the request has no token; or nil and a failure.
     function hooks.identify(conf, r)
         local credential, count = read_credential(conf, r)
-        -- Another method, such as an API key, may use the same header. That header is then withheld from the backend: it has already
-        -- been removed from the request, and only a saved copy is left.
+        -- The header may be missing because another method, such as an API key, uses the same header. The proxy then removes it from the
+        -- request, to keep it from the backend, and only saves a copy. credentials.withheld() reads that copy.
         if not credential and conf.header then
             credential, count = credentials.withheld(r, conf.header)
         end
@@ -152,7 +159,7 @@ function _M.new(pdk)
         elseif failure.status ~= 401 then
             return failure.status, nil, RETRY_AFTER[failure.status]
         elseif failure.why == OTHER_ISSUER and r.jwt_has_specific_error then
-            return 401 -- the method for the token's issuer says what is wrong
+            return 401 -- no challenge, because the method for the token's own issuer sends one that says what is wrong
         end
         return 401,
             CHALLENGE .. ', error="invalid_token", error_description="' .. failure.why .. '"'
