@@ -176,7 +176,7 @@ function _M:drain()
     end
     local size = tonumber(C.lseek(fd, 0, SEEK_END))
     if size ~= self.size_when_drained then -- the file only grows, so the same size means that there is no new message
-    -- Only one worker may read the queue. During a reload, an old and a new worker both try to, so skip this turn if the lock is taken.
+        -- Only one worker may read the queue. During a reload, an old and a new worker both try to, so skip this turn if the lock is taken.
         local has_lock = C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0
         if has_lock then
             local is_empty = copy_chunks(self, fd)

@@ -28,8 +28,8 @@ local function largest_users(census)
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Connections whose request has not fully arrived or has not been admitted belong to no Service. If one client IP has too many slow
-    -- ones, their number is in census.slow_clients. The list census.incomplete has the rest.
+    -- Some connections count towards no Service, because they have no admitted request yet. If one client IP has too many slow ones, their
+    -- number is in census.slow_clients. The list census.incomplete has the rest.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end

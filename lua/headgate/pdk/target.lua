@@ -193,8 +193,8 @@ local pool_buffer = buffer.new()
 --- Make nginx request the given target from the backend. $hg_pool must already name the upstream block.
 function _M.send(r, target)
     if find(r.route.pool or "", "grpc", 1, true) then -- the route's upstream block is one for gRPC
-    -- grpc_pass takes no target, so set $uri instead. $uri holds a decoded path, which nginx encodes again for the backend. But nginx does
-    -- not encode semicolons, and Java servlet containers read "/..;" as "/..". So replace that semicolon after decoding.
+        -- grpc_pass takes no target, so set $uri instead. $uri holds a decoded path, which nginx encodes again for the backend. But nginx
+        -- does not encode semicolons, and Java servlet containers read "/..;" as "/..". So replace that semicolon after decoding.
         local encoded_path = match(tostring(target), "^[^?]*")
         local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path

@@ -18,8 +18,7 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- Most paths are indexed in host.paths. The paths that lose to a matching regex are in a second index of the same form, which may be
-    -- nil.
+    -- Most paths are indexed in host.paths. The paths over which a regex may win are in a second, optional index of the same form.
     local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do

@@ -32,8 +32,8 @@ local function literal_prefix(regex)
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
---- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, such as { 1,
--- 2, 5 }. A "cursor" is an index into such a list.
+--- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, for
+-- example { 1, 2, 5 }. A "cursor" is an index into such a list.
 -- @treturn table each group under the cursor of its first regex. For example, if bucket[2] to bucket[7] form a group, the result is
 --   { [2] = { pattern = "(?:a)|(?:b)|...", next_cursor = 8 } }.
 local function join_patterns(regexes, bucket)

@@ -321,8 +321,7 @@ function _M.new(pdk, crc32)
     end
 
     --- Append everything besides the URL that the response may depend on.
-    -- @tparam table|false|nil sent the headers as the client sent them. The caller passes them only if conf.filters_may_change_request is
-    -- set.
+    -- @tparam table|false|nil sent the headers as the client sent them; passed only if conf.filters_may_change_request is set
     -- @return[1] a hash of the key so far, which identifies this variant of the URL
     -- @return[2] "" if the key depends only on the URL and the route
     -- @return[3] nil if the request must bypass the cache

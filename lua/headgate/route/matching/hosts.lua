@@ -55,7 +55,7 @@ local function copy(route)
     return other
 end
 
---- Save most requests of a route an internal redirect, by letting them stay in nginx's "location /".
+--- Let most requests of a route stay in nginx's "location /", which avoids the cost of an internal redirect.
 --
 -- Normally, a request is redirected to the nginx location that has its route's settings. route.profile names that location. If it differs
 -- from "location /" only in how it handles bodies, the daemon sets route.inline to the largest body size that "location /" can serve. This

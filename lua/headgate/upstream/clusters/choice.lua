@@ -148,8 +148,8 @@ end
 --- Choose among the clusters of the given rank by weight, and return the cluster's index. `point` lies between 0 and the sum of their
 -- weights. With the weights 90 and 10, a point below 90 selects the first cluster, and any other point selects the second.
 local function index_by_weight(self, rank, point)
-    -- Subtract each cluster's weight in turn. The result is the cluster that takes `point` below 0. After that cluster, the test "point >=
-    -- 0" fails, so `found` does not change again.
+    -- Subtract each cluster's weight in turn. The result is the cluster that takes `point` below 0. After that cluster, `point` is
+    -- negative, so `found` does not change again.
     local found
     for i = 1, #self.clusters do
         if self.ranks[i] == rank and point >= 0 then
