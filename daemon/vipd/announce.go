@@ -28,8 +28,8 @@ type routers struct {
 	plan           atomic.Pointer[bgpconfig.Plan]      // the BGP settings in effect
 	kernelOnly     atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
 	changed        chan struct{}                       // signals that the results of Path may have changed; capacity 1
-	startingUp     *atomic.Bool                        // set during startup, while nothing may be announced yet
-	rejoined       func(since time.Time) bool          // reports whether the host may announce again after being isolated
+	startingUp     *atomic.Bool                        // true during startup, while nothing may be announced yet; openRehash provides it
+	rejoined       func(since time.Time) bool          // reports whether an isolated host may announce again; openRehash provides it
 	isolated       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
 	mu     sync.Mutex   // guards wanted, and serializes the calls of bgp.Announce
@@ -109,8 +109,8 @@ func (r *routers) Announce(addresses []netip.Addr) {
 
 // announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
-// While the host is isolated, it holds back the addresses that other hosts may have served in the meantime (see run). It still announces
-// the addresses for which it also answers ARP, because no other host has connections to those.
+// While the host is isolated (see run), it holds back the addresses that other hosts may have served in the meantime. The exception is an
+// address that is announced by both ARP and BGP. This host owns it by ARP, so no other host has connections to it.
 func (r *routers) announceLocked() {
 	addresses := r.wanted
 	if r.isolated.Load() {
@@ -161,7 +161,7 @@ func (r *routers) setServices(state *serviceState) {
 		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
 			continue // The address is announced by ARP, or is one of the configured VIPs.
 		}
-		// Each service is one port. The address stays kernel-only until one of its ports is Local, which means served by a process.
+		// Each service is one port of its address. The address is kernel-only if none of its ports is Local, which means served by a process.
 		otherPortsAreKernelOnly, hasOtherPorts := kernelOnly[address]
 		needsLocalProcess := s.Local || (hasOtherPorts && !otherPortsAreKernelOnly)
 		kernelOnly[address] = !needsLocalProcess

@@ -27,8 +27,9 @@ import (
 // has no socket to the old owner. The drainer also helps if the old owner's VIP process has crashed while its nginx still runs. That nginx
 // then gets a short time (crashGrace) to finish its requests.
 //
-// After moves from A to B to C, all three hosts may have connections. They form a ring, in which each host forwards to the next, until
-// the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
+// After moves from A to B to C, all three hosts may have connections. They normally form a ring, in which each host forwards a packet to
+// the next, until the packet finds its socket. A ring is not possible if a member runs a release that is too old for it, or if there are
+// more than drain.MaxHosts hosts. Each owner then forwards only to the previous owner, which makes a chain: C forwards to B, and B to A.
 //
 // The state machine that moves the VIPs (package speaker) calls the drainer. It refers to a VIP by name, because one VIP may consist of
 // many addresses.
@@ -208,7 +209,8 @@ func (d *drainer) onHandoverFromThisHost(vip string, now time.Time) {
 	if err := d.kernel.Keep(d.addresses(vip), now.Add(d.keepDuration)); err != nil {
 		d.log.Warn("open connections may not survive the move", "vip", vip, "err", err)
 	}
-	if d.hasRing(vip) { // A chain needs no update on the old owner.
+	// In a ring, the old owner must forward packets too. In a chain, only the new owner has to change its forwarding.
+	if d.hasRing(vip) {
 		d.forwardToNextInRing(vip, d.applyAsync)
 	}
 }
@@ -242,7 +244,8 @@ func (d *drainer) onUnplannedTransition(transition speaker.Transition, now time.
 // setRingMembers records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
 func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
 	d.ringMembers[vip] = otherHosts
-	// If another host is taking over this host's VIP, onTransition is about to update the ring.
+	// If this host still owns the VIP while another host claims it too, a handover is in progress. onTransition will run next and update the
+	// ring, so nothing needs to be done here.
 	beingTakenOver := d.owns(vip) && slices.ContainsFunc(otherHosts, func(h speaker.Holder) bool { return h.Owner })
 	if beingTakenOver || d.kernel == nil {
 		return
@@ -274,9 +277,7 @@ func (d *drainer) owns(vip string) bool {
 	return d.owned[vip]
 }
 
-// forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, the kernel keeps forwarding to the
-// former next hop for a short time, in case that host returns. After that, packets of unknown connections get a reset. apply is either
-// applyNow or applyAsync.
+// forwardToNextInRing makes the kernel forward to the next host in the ring. apply is either applyNow or applyAsync.
 func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	otherHosts := d.ringMembers[vip]
 	if next := speaker.NextInRing(d.host, otherHosts); next != "" {
@@ -284,9 +285,11 @@ func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 		d.forward(vip, next, ring, apply)
 		return
 	}
+	// No other host is left in the ring. Keep forwarding to the former next hop for a short time, in case that host returns. After that,
+	// packets of unknown connections get a reset.
 	if last := d.nextHops[vip]; last.to != "" {
 		delete(d.nextHops, vip)
-		last.ring.Copies = false // That host may still act as the owner, and would then reset the connection of a copied packet.
+		last.ring.Copies = false // That host may still consider itself the owner, which makes copies unsafe; see canSendCopies.
 		apply(forwardUpdate{
 			vip: vip, targets: d.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(d.keepDuration, crashGrace)),
 		})
@@ -295,9 +298,10 @@ func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 
 // canSendCopies reports whether copies of packets may be sent around the ring.
 //
-// A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer connection on another host.
-// So it processes the packet, and also forwards a marked copy. Only a host that has completed its handover recognizes the mark. A former
-// owner that still considers itself the owner would respond with a reset. Copies are therefore safe only if there is at most one owner.
+// A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer connection on another host. So it
+// processes the packet, and also forwards a marked copy. A former owner recognizes the mark only once it has completed its handover. Until
+// then, it treats the copy as a client's packet for an unknown connection, and responds with a reset. So copies are safe only while at most
+// one host considers itself the owner.
 func (d *drainer) canSendCopies(vip string) bool {
 	owners := 0
 	for _, h := range d.ringMembers[vip] {

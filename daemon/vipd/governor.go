@@ -104,8 +104,8 @@ func awaitBurst() bool {
 	return 2*cpuTime > elapsed
 }
 
-// demote runs the threads that have the scheduling attributes realtime at normal priority for demotionTime. That spares the governor
-// itself, whose priority is higher.
+// demote runs the process's real-time threads at normal priority for demotionTime, and then restores them. realtime holds their scheduling
+// attributes, by which demote also finds them. The governor's own thread has a higher priority, so it does not match and is not demoted.
 func demote(realtime *unix.SchedAttr) {
 	schedulingMu.Lock()
 	defer schedulingMu.Unlock()

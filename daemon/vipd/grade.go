@@ -89,9 +89,10 @@ func (g *grader) run(ctx context.Context) error {
 	history.absentSince = time.Now() // The daemon counts as absent until it first responds.
 	for ctx.Err() == nil {
 		requestedAt := time.Now()
+		// The daemon holds the request until its report differs from known. After an outage, pass an empty report, so that it responds at once.
 		known := history.last
 		if !history.absentSince.IsZero() {
-			known = admin.GradeReport{} // An empty report makes a restarted daemon respond immediately.
+			known = admin.GradeReport{}
 		}
 		report, err := g.await(ctx, known)
 		now := time.Now()
@@ -136,8 +137,11 @@ type daemonHistory struct {
 	absentSince time.Time         // zero while the daemon responds
 }
 
-// recordResponse records the daemon's report, and returns the report to use. That is normally the same one. But a restarted daemon reports
-// a low grade until its first sync. If it can read its cluster, the report from before the restart is used instead, for up to restartGrace.
+// recordResponse records the daemon's report, and returns the report to use, which is normally the same one.
+//
+// The exception is a restarted daemon. It reports a low grade until its first sync, although nginx still serves the routes from before the
+// restart. That would move the VIPs for nothing. So the last report from before the restart is used instead, for up to restartGrace, unless
+// the daemon says that it cannot read the cluster.
 func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin.GradeReport {
 	h.last = r
 	h.absentSince = time.Time{}
@@ -145,7 +149,7 @@ func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin
 	case !r.Assessment.Has(grade.Starting): // The daemon has completed a sync.
 		h.synced = r
 		h.syncedAt = now
-	// The daemon is still starting. grade.SourceUnreadable would mean that it cannot read the cluster.
+	// The daemon is still starting, it can read the cluster, and the report from before the restart is recent.
 	case !r.Assessment.Has(grade.SourceUnreadable) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
 		kept := h.synced
 		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.

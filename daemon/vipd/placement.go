@@ -117,7 +117,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		edgeAddresses: map[netip.Addr]bool{},
 	}
 	vipSubnets := p.addConfiguredVIPs(c, host)
-	host.Networks = slices.Concat(host.Networks, vipSubnets)
+	host.Networks = slices.Concat(host.Networks, vipSubnets) // From here on, the subnets of those VIPs count as the host's subnets.
 	configured := c.VIP.All()
 	// Reserve the addresses that no service may take.
 	for _, a := range slices.Concat(host.Addresses, host.edgeHosts, p.network.VIPs) {
@@ -136,8 +136,8 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		}
 	}
 	if plane := c.VIP.ControlPlane; plane.Enabled() {
-		// Add the VIP of the Kubernetes API to Pooled, the addresses on which unused ports are closed. Otherwise a Gateway that listens on
-		// 0.0.0.0 would be reachable on that VIP.
+		// Pooled normally lists service addresses, and the kernel's rules close all ports on them that belong to no service. The VIP of the
+		// Kubernetes API needs the same treatment. Otherwise a Gateway that listens on 0.0.0.0 would be reachable on that VIP.
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
@@ -190,8 +190,8 @@ func (p *placement) addServiceAddress(
 		iface = p.interfaces[vip]
 		address.Routed = true
 	}
-	// An ARP address normally gets the interface of the subnet that contains it. If the address is announced by BGP as well, it may lie in
-	// none of the host's subnets, and then needs a default.
+	// An ARP address normally gets the interface of the subnet that contains it. An address that is announced by both ARP and BGP may well lie
+	// outside all of the host's subnets, so give it a fallback interface.
 	alsoByBGP := p.bgpPlan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.bgpPlan))
@@ -204,7 +204,7 @@ func (p *placement) addServiceAddress(
 	if err := p.addToGroup(c.VIP, configured, group, address); err != nil {
 		return err
 	}
-	// A BGP address has no interface so far. Record the one on which its packets are expected.
+	// addToGroup has recorded the interface of an ARP address. For a BGP address, record the interface on which its packets are expected.
 	if group.Mode.BGP() {
 		p.interfaces[a] = cmp.Or(iface, host.uplink(p.bgpPlan), c.VIP.Interface)
 	} else if !address.Routed && !alsoByBGP && host.subnetIndexOf(a) < 0 {
@@ -217,7 +217,7 @@ func (p *placement) addServiceAddress(
 // the interface of the address's subnet, and the third is vip.interface.
 func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := h.subnetIndexOf(a); at >= 0 {
-		// Within its subnet, the address must pass the same validation as a configured VIP.
+		// Validate the address with its subnet's prefix length, as for a configured VIP such as 192.0.2.10/24.
 		withPrefixLength := netip.PrefixFrom(a, h.Networks[at].Prefix.Bits())
 		if _, err := config.ParseVIP(withPrefixLength.String()); err != nil {
 			return "", err
@@ -276,8 +276,9 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	return nil
 }
 
-// replyPaths lists the interfaces behind which pods can reply to a shared address, so that this address can be the source of NAT. snatMode
-// is the setting vip.snat.
+// replyPaths says when the kernel may use a shared address as the NAT source of a forwarded connection. The pod replies to that source, so
+// it must be able to reach the shared address. A result such as {eth0, 192.0.2.0/24} means that the pods behind eth0 can reach the shared
+// addresses in 192.0.2.0/24. snatMode is the setting vip.snat.
 func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	switch snatMode {
 	case config.SNATVIP: // The shared address is the NAT source everywhere.

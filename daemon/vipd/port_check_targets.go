@@ -26,7 +26,8 @@ type portTarget struct {
 	service *forward.Service // nil if the kernel has no rule for the port
 }
 
-// inboundOnly reports whether the port is tested only when the doctor runs on the host that serves the port.
+// inboundOnly reports whether the doctor tests the port only on its own host. It has other hosts connect to such a port of this host
+// (inbound), but does not connect to the same port of other hosts (outbound).
 func (t portTarget) inboundOnly() bool {
 	return t.Use == vipclient.OwnListener || t.Use == vipclient.Webhook || t.Use == vipclient.RemoteMetrics
 }
@@ -64,7 +65,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			if service != nil && !service.Local {
 				t.Use = vipclient.InKernel
 			}
-			// A service on a specific address takes precedence over a wildcard service on the same port.
+			// Replace an earlier target on this port, unless that is a service on a specific address, which takes precedence over a wildcard.
 			existing := targets[t.Address].service
 			if existing == nil || existing.Address.Addr().IsUnspecified() {
 				targets[t.Address] = t
@@ -164,7 +165,7 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 		add := func(host string, a netip.Addr) {
 			list = append(list, vipclient.Target{Address: netip.AddrPortFrom(a, listener.Address.Port()), Use: listener.Use, Host: host})
 		}
-		// First add the targets for this host's own listener. If it listens on a VIP, the port is tested at the VIP's owner.
+		// First add the targets for this host's own listener. If it listens on a VIP, one target is that VIP, at whichever host owns it.
 		listen := listener.Address.Addr()
 		owner, onVIP := vipOwners[listen]
 		if owner != "" {

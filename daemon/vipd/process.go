@@ -129,8 +129,9 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	// Other hosts detect a crash of this process when its heartbeat connections close. After a crash, the kernel closes the newest sockets
-	// first. So open the packet sockets for ARP and NDP now, before the heartbeat connections. Closing them then cannot delay the signal.
+	// Open the packet sockets for ARP and NDP before any heartbeat connection. After a crash, the kernel closes the newest sockets first, and
+	// packet sockets are slow to close. In this order, they cannot delay the closing of the heartbeat connections, by which the other hosts
+	// detect the crash.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -276,9 +277,9 @@ func (p *Process) openSpeaker() error {
 
 		// The speaker's outputs.
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
-		// Connection draining.
+		// Connection draining after a move. OnHoldersChange tells the drainer which other hosts may still have connections of a VIP.
 		DrainTime: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setRingMembers,
-		// BGP.
+		// BGP. OnServersChange reports a change in the hosts that serve a VIP. Resumed means that a previous process has served BGP VIPs.
 		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
 		// The events to which the speaker reacts.
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),

@@ -46,8 +46,8 @@ type proxyCheck struct {
 }
 
 const (
-	// statePollInterval is the time between two polls. A dead nginx is noticed within that time, and a hung nginx after that time plus
-	// the timeout.
+	// statePollInterval is the time between two polls if no echoes are sent. A dead nginx is then noticed within that time, and a hung nginx
+	// after that time plus the timeout.
 	statePollInterval = 30 * time.Millisecond
 	// starvedTimeouts is how many timeouts in a row are tolerated while the workers are waiting for a CPU.
 	// With 30 busy processes on two cores, a total of 0.4 s proved too short.
@@ -82,8 +82,8 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	// echoes is the series of echoes since the previous poll, or nil. Its methods accept a nil receiver. Its connection stays open during the
-	// next poll, so that checkOnce can see whether an overdue echo gets its reply after all.
+	// echoes is the series of echoes that has followed the previous poll, or nil. Its methods accept a nil receiver. It is ended only after
+	// the next poll, because checkOnce needs to see whether an overdue echo still gets its reply during that poll.
 	var echoes *echoSession
 	for {
 		current := p.checkOnce(ctx, echoes.overdue)
@@ -155,8 +155,8 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 		if p.diagnose(p.workerPIDs) != hung {
 			continue // The workers are starved, so wait for another timeout.
 		}
-		// The workers seem to hang. Give up, except in one case: if the wait was shortened and the echo has been answered since, then nginx has
-		// not been silent for a full timeout yet.
+		// The workers seem to hang, so give up if nginx has been silent for a full timeout. After a shortened wait, that is only true if the echo
+		// is still unanswered too. If its reply has arrived in the meantime, wait once more.
 		if silentForFullTimeout := !shortened || echoOverdue(); silentForFullTimeout {
 			break
 		}

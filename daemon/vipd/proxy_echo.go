@@ -62,9 +62,9 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		stop(cause)
 	}()
 	sentAt := time.Now()
-	// pollAt is when the next regular poll is due. tick.Until returns the time until the next multiple of maxStatePollInterval, at which an
-	// echo is due too. Subtracting half an echo interval makes sure that this echo counts as after pollAt, even if its timer fires a little
-	// early.
+	// pollAt is when the next regular poll is due. Polls and echoes both run at multiples of their interval, so one echo falls exactly on the
+	// next multiple of maxStatePollInterval (tick.Until). That echo must be the last of the session. Its timer may fire a little early, so set
+	// pollAt half an echo interval before it.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
 	// The callback runs every echoInterval, until stop ends the session. If the timer cannot be created, the caller falls back to polling.
 	_ = p.every(ctx, echoInterval, func() {

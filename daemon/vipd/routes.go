@@ -28,7 +28,8 @@ func (p *Process) openRoutes() error {
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: newProxyUserCheck(),
-		// ResetForwarded resets the connections to removed pods on a dead node. It has to be a closure, because p.services is still nil here.
+		// ResetForwarded ends the TCP and UDP connections that the kernel forwards to the given endpoints, which are removed pods on a dead node.
+		// It has to be a closure, because p.services is still nil here.
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
 		Yield:          p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
@@ -38,9 +39,11 @@ func (p *Process) openRoutes() error {
 	return nil
 }
 
-// newProxyUserCheck returns a function that reports whether nginx may be running under a given user ID. The manager of the routes aborts
-// only the connections of such users. nginx runs as the proxy user that the package creates, or as this process's user if the daemon starts
-// nginx itself. If this process is root, any ID is possible, because nginx then chooses its own user.
+// newProxyUserCheck returns a function that reports whether nginx may be running under a given user ID. The manager of the routes sometimes
+// aborts local TCP connections to pods, and uses this check to leave the connections of other programs alone.
+//
+// nginx runs as the proxy user that headgate's package creates, or as this process's user if the daemon starts nginx itself. If this
+// process is root, any ID is possible, because nginx then chooses its own user.
 func newProxyUserCheck() func(uid int) bool {
 	self := os.Geteuid()
 	const noRootPrefix = "" // Search the user database of this host, not one below another root directory.

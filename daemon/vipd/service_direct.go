@@ -88,7 +88,8 @@ func (s *services) reapply(ctx context.Context) {
 
 // chooseDSRServices decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) chooseDSRServices(state *serviceState) {
-	state.validated = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
+	// Adapt replaces entries of state.services. Keep the validated originals, so that the next update can tell which services are unchanged.
+	state.validated = maps.Clone(state.services)
 	// Adapt turns DSR on or off in each service. Its callback describes how the service's address is attached to this host. It returns "pins",
 	// which keep each open connection on the node that has it.
 	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {

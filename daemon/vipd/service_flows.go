@@ -95,9 +95,9 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return ss.bypassesService(f, service)
 	}
 	if service == nil {
-		// The service has been removed, so delete the flow if it was addressed to the edge hosts, including their VIPs. The service's VIP may
-		// have been removed too, and is then missing from edgeAddresses. Movable covers that case: it is true if the flow uses the service's
-		// address as its NAT source, which happens only on a VIP.
+		// The flow's service has been removed. Delete the flow if it was addressed to the edge hosts or to one of their VIPs. edgeAddresses does
+		// not cover a VIP that was removed together with the service. Movable recognizes the flows of such a VIP, because it is true if the
+		// flow's destination is also its NAT source, which happens only on a VIP.
 		return ss.edgeAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// The service still exists. Only UDP flows and unanswered TCP connection attempts can switch to another endpoint, and they must do so if

@@ -68,7 +68,7 @@ type services struct {
 	rules            *nat.Rules
 	hostWatcher      *hostnet.Watcher // watches the host's addresses and subnets
 	localNetwork     hostNetwork      // the host's network, as it was last read
-	speakerPlacement *placement       // the placement that the speaker was last given
+	speakerPlacement *placement       // the placement that the speaker was last given; may be older than appliedState's after a failure
 	flushes          int              // how often another program has removed the rules
 	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
 	sourcePortRange  [2]uint16        // first and last NAT source port, for addresses that several hosts serve at once (ECMP)
@@ -179,7 +179,8 @@ func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, p
 	}
 	next.validateServices(old)
 	s.chooseDSRServices(next)
-	// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
+	// Before the speaker takes new addresses, find out which VIPs a setting of this host blocks. Skip that after a failed update, because the
+	// check would report that writing the rules works, which is not known yet.
 	if next.placement != old.placement && old.err == nil {
 		s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
 	}
@@ -256,8 +257,9 @@ func (s *services) placeAddresses() *placement {
 		}
 		return placed
 	}
-	// An address normally goes to the interface whose subnet contains it. While systemd-networkd reconfigures that interface, the subnet
-	// is briefly missing. So if no interface has the subnet, name the address's current interface explicitly, to keep it there.
+	// An address without an explicit interface goes to the interface whose subnet contains it. While systemd-networkd reconfigures that
+	// interface, the subnet is briefly missing, and the address would move elsewhere or be refused. To prevent that, pin each address that is
+	// in none of the host's subnets to the interface that it has now.
 	addresses := maps.Clone(s.desired.Addresses) // the interface of each address; "" lets the subnet decide
 	for _, g := range s.speakerPlacement.groups {
 		for _, a := range g.Addresses {
@@ -279,14 +281,15 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	ss.services = make(map[forward.Key]*forward.Service, len(ss.desired.Services))
 	ss.validationErrors = map[forward.Key]error{}
 	for key, service := range ss.desired.Services {
+		// validateService returns a fully valid service as the same pointer. So equal pointers mean that the service is unchanged and was valid.
 		if ss.placement != old.placement || old.validated[key] != service {
 			var err error
 			if service, err = ss.validateService(service); err != nil {
 				ss.validationErrors[key] = err
 			}
 		}
-		// If the whole service is invalid, the variable service is nil here. Unless its address was refused too, keep the last valid version, so
-		// that its source ranges still restrict the clients.
+		// validateService has set service to nil if the whole service is invalid. In that case, keep its last valid version, so that its source
+		// ranges still restrict the clients. But drop the service if this host cannot serve its address at all.
 		addressIsUsable := ss.refused[key.Address.Addr()] == nil
 		if service == nil && addressIsUsable {
 			service = old.validated[key]

@@ -133,8 +133,8 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 
 // buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose Ingresses or routes may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
-	// Copy the dirty hosts, which are those that must be built again, before MarkDependents adds more. It adds the hosts for which only a
-	// Service or Secret has changed, and those do not belong in the result.
+	// So far, DirtyHosts has only the hosts whose own objects have changed. Copy them now, because MarkDependents adds the hosts for which
+	// only a Service or Secret has changed. Those must be built again too, but do not belong in the result.
 	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents()

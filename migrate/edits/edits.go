@@ -147,12 +147,12 @@ func (d document) source() string {
 	return name
 }
 
-// hasFewerClosedRulesThan reports whether d, an edited object, has fewer rules that fail closed than the generated object from which the
-// user started. It ignores YAML comments.
-func (d document) hasFewerClosedRulesThan(generated document) bool {
+// hasFewerClosedRulesThan reports whether d, an edited object, has fewer rules that fail closed than base, the object from which the user
+// started. It ignores YAML comments.
+func (d document) hasFewerClosedRulesThan(base document) bool {
 	// A rule fails closed by referencing a policy that does not exist, whose name is framework.ClosedPolicy. Count that name.
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
-	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
+	return d.value != nil && closedRules(d.value) < closedRules(base.value)
 }
 
 func parseDocuments(file []byte) (all []document, err error) {

@@ -51,12 +51,12 @@ func (c *converter) findInstallations() {
 		}
 	}
 	c.useStandardConfigMap()
-	// Collect the ingress classes that the objects use. If there are several controllers, and none of them has an object's class, then it is
-	// unclear which ConfigMap applies, so the object fails closed.
+	// Collect the ingress classes that the objects use.
 	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindVirtualServer), c.Objects(kindTransport)) {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
+		// If there are several controllers, and none has the object's class, it is unclear which ConfigMap applies. So the object fails closed.
 		_, known := c.configEntriesByClass[classOrDefault(object)]
 		if len(c.configEntriesByClass) > 1 && !known {
 			object.Get("metadata.name").
@@ -194,8 +194,8 @@ func (c *converter) addGatewayChecks() {
 	for _, installation := range c.OwnInstallations() {
 		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
-			// These keys hold snippets for the whole nginx. They cannot be converted, so the existing routes already fail closed. Add a Check
-			// without a Policy, which makes the Gateway also reject the hosts that are added later.
+			// These keys hold snippets for the whole of nginx, which are never converted. If one is set, the converted routes already fail closed.
+			// But hosts that the user adds later must fail closed too. A Check without a Policy makes the Gateway reject their requests.
 			if entries.Key(key).ClosesRoutes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}

@@ -152,8 +152,9 @@ func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool
 	return !slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath)
 }
 
-// newLocation creates a location for the route target, which matches an entry's path. The path may start with one of nginx's modifiers: "~"
-// (regular expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
+// newLocation creates a location that matches an entry's path. target is the route to which the caller will add it. The path may start with
+// one of nginx's modifiers: "~" (regular expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats
+// regular expressions).
 func (v *virtualServer) newLocation(target *serverRoute, entry framework.Field) *location {
 	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{entry}}, source: target.route.Source}
 	path := entry.Get("path").Text()

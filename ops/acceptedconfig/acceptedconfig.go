@@ -53,6 +53,8 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 // ForStart loads the configuration that a unit starts with. If the file on disk is invalid, it returns the last accepted
 // configuration, and the mistake as fileErr. All units decide in this one function, so they start with the same configuration.
 func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileErr, err error) {
+	// The usual case: the host has accepted a configuration that names a source of objects, such as a kubeconfig. The file must then pass the
+	// stricter checks for replacing it.
 	if accepted, err := l.LastAccepted(config.SourceRequired); err == nil {
 		c, fileErr = l.loadAsReplacementOf(accepted)
 		if fileErr != nil {
@@ -60,8 +62,8 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileEr
 		}
 		return c, nil, nil
 	}
-	// No accepted configuration that names a source of objects exists. Try the file, and then the accepted copy, with the caller's own
-	// requirement, which may not demand a source.
+	// The host has no accepted configuration, or one that is invalid or names no source. Try the file, and then the accepted copy again, this
+	// time with need, the caller's own requirement. A unit that needs no source may still be able to use one of them.
 	c, fileErr = l.Load(need)
 	if fileErr == nil {
 		return c, nil, nil
@@ -124,8 +126,9 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 		return c, nil, fileErr // Without these folders, the running process cannot be found.
 	}
 	c = config.Default()
-	// LastAccepted refuses the copy for root. But these commands run no program from the configuration, so even root may use it here. AsOwner
-	// reads the copy with the permissions of stateDir's owner. Its error is ignored, because the two folders are enough to find the process.
+	// Load the accepted copy directly, because LastAccepted would refuse it for root. That precaution is not needed here, because these
+	// commands run no program from the configuration. AsOwner reads the copy with the permissions of stateDir's owner. Its error is ignored,
+	// because the two folders are enough to find the process.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
 		accepted, err := config.DetectHost().Load(assemble.AcceptedConfigFile(stateDir), overrides, config.SourceOptional)

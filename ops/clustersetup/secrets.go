@@ -24,7 +24,8 @@ import (
 //   - NoSecretsRole: a ClusterRole without rules, which exists only with --secrets granted.
 //   - NamespaceRole: the Role in each namespace, if headgate is limited to some namespaces with --namespaces.
 //
-// In the code, a grant is an existing binding of one of these roles to the ServiceAccount.
+// The type grant, which grantsOf returns, is a binding of one of these roles that `headgate bootstrap` has made. It does not include the
+// bindings by which an administrator grants the Secrets of a single namespace.
 
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
@@ -41,9 +42,11 @@ func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Acc
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
-	// The account cannot read all Secrets. Either it is in the mode --secrets granted, or the cluster has not been prepared for reading
-	// Secrets at all. An existing ClusterRole, the marker, shows the first case. The marker is normally NoSecretsRole. If the account reads
-	// all namespaces, the marker is SecretsRole, which then exists without its cluster-wide binding.
+	// The account has no cluster-wide binding for Secrets. That alone does not prove the mode --secrets granted, because the cluster may never
+	// have been prepared for Secrets at all. So look for a ClusterRole that an earlier run has left, which depends on the account's scope:
+	//   - If the account reads all namespaces (ReadRole), look for SecretsRole. That role exists in both modes, so this also covers an
+	//     administrator who has merely deleted its binding.
+	//   - Otherwise look for NoSecretsRole, which exists only with --secrets granted.
 	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
 		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role

@@ -25,7 +25,7 @@ const (
 // classes records which of the cluster's IngressClasses headgate serves.
 type classes struct {
 	isOursByName map[string]bool // has every IngressClass; the value is false if the class belongs to another controller
-	// defaultClass is the cluster's default IngressClass if headgate serves it, and nil otherwise.
+	// defaultClass is the IngressClass that headgate serves and that is marked as the default, or nil if there is none.
 	defaultClass *snapshot.IngressClass
 	// hasDefault is set if any class is the default, ours or not.
 	hasDefault bool
@@ -41,8 +41,8 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 			continue
 		}
 		c.hasDefault = true
-		// If several classes are marked as default, the API server picks the newest, and then the first by name. The list is sorted by name, so
-		// the earlier class stays in a tie.
+		// If several of our classes are marked as default, choose among them as the API server does: the newest wins, and then the first by name.
+		// The list is sorted by name, so the earlier class stays in a tie.
 		isNewest := c.defaultClass == nil || class.Created.After(c.defaultClass.Created)
 		if ours && isNewest {
 			c.defaultClass = class
@@ -163,9 +163,9 @@ func (r *reader) defaultWasDeleted() bool {
 
 // isRecordedAsServed reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
-	// If some host runs an older headgate release that does not record its Ingresses, the shared record has All set, and Has is true for every
-	// key. ownsByDefault accepts that, because our class is the default there. Without a default class, this very Ingress must have been
-	// recorded.
+	// An older headgate release does not record which Ingresses it serves. If any host runs such a release, the shared record has All set, and
+	// Has returns true for every key. That guess is good enough for ownsByDefault, where our class is still the default. This function is used
+	// when no class is the default, so it accepts only an Ingress that the record really lists.
 	shared := r.lastSnapshot.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost

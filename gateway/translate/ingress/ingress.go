@@ -148,8 +148,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 
-// Keep exports the state that must survive a restart. That is the list of Ingresses that are served without a class, and versions: the last
-// good versions of Ingresses, which the cluster has lost through an invalid edit.
+// Keep exports the state that must survive a restart, because it cannot be read from the cluster again. That state has two parts: the last
+// good versions of Ingresses, which the caller passes in versions, and the list of Ingresses that are served without a class.
 func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
 	for _, c := range versions {
 		into.Ingresses = append(into.Ingresses, ingressOf(c))

@@ -116,8 +116,8 @@ func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *c
 // variable $remote_addr, or a geo block.
 var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
 
-// requireClientIP makes an Ingress fail closed if it restricts access by client IP, although the requests of its class come through a proxy
-// that hides the client IP. in parses that Ingress.
+// requireClientIP makes the parser's Ingress fail closed if it restricts access by client IP, but belongs to a class whose requests come
+// through a proxy that hides the client IP. Such a restriction would see only the proxy's address.
 func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return

@@ -69,14 +69,16 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	return p.Claim
 }
 
-// parseWithDraft parses an Ingress and its draft. While a manifest has a mistake, the last good version is served, and the draft is
-// the readable part of the new version. The draft is only used to find paths that must fail closed.
+// parseWithDraft parses an Ingress that may have a draft. An Ingress has a draft while its manifest file has a mistake: src is then the
+// last good version, which is served, and src.Draft is the readable part of the edited version. The draft's claim goes into the field
+// Newest of the result. It is never served, and is only used to find paths that must fail closed, such as a path to which the edit adds a
+// login.
 func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	draft, has := src.Draft.(*snapshot.Ingress)
 	if !has {
 		return r.parse(src)
 	}
-	// Start with an empty, invalid claim. It remains if there has never been a good version (OnlyDraft).
+	// If the manifest has never been valid (OnlyDraft), there is nothing to serve, and the result is an empty claim that is marked invalid.
 	c := r.newParser(src).Claim
 	c.InvalidReason = "its manifest has a mistake"
 	if !src.OnlyDraft() {
@@ -96,8 +98,8 @@ func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Proble
 
 // readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	// in.src differs from the original Ingress only for a canary. Do not apply the configured defaults to a canary, because it inherits them
-	// through its main Ingress.
+	// If in.src is not the original Ingress, it is the reduced copy that prepareCanary makes of a canary. A canary gets the configured
+	// defaults through its main Ingress, so read its annotations without defaults.
 	if in.src != ingressOf(in.Claim) {
 		reader = reader.WithDefaults(annotations.Defaults{})
 	}

@@ -231,8 +231,8 @@ func (in *parser) addSnippets() {
 	if snippets == nil {
 		return
 	}
-	// Snippets that have produced no rule need no filter. Summary has a line for each rule. Routes is set if the rules may send a response or
-	// reroute a request.
+	// No filter is needed if the snippets have produced no rule. Summary has a line for each rule. Routes is a flag, which is set if the rules
+	// may send a response or rewrite a request's path.
 	if len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}
@@ -266,7 +266,8 @@ func (in *parser) addSnippets() {
 func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
 	if in.snippets.Rules.RestrictsAccess {
 		in.AccessFingerprint += rulesFingerprint
-		// Rules that only block some paths, methods or user agents are also recorded separately, because they are no substitute for a login.
+		// Rules such as "allow 10.0.0.0/8; deny all;" admit only some clients, and so protect a backend like a login does. Rules that only block
+		// some paths, methods or user agents are weaker. Record those in DenyRulesFingerprint too, so that later stages can tell the two apart.
 		if !in.snippets.MayAdmitOnlySomeClients {
 			in.DenyRulesFingerprint = rulesFingerprint
 		}

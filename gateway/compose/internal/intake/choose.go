@@ -166,10 +166,11 @@ func (st *Stage) ChooseVersions() {
 		in.SetMemorySize(entry, core.SizeOf(entry.Served))
 		in.SetProtectedServices(entry, st.protectedServices(entry))    // the Services behind access control
 		in.SetTrustedHeaders(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
-		// An object that exceeds its memory quota fails closed. chooseVersion has reset that, so apply it again.
+		// An object that exceeds its memory quota fails closed. chooseVersion has cleared entry.ClosedReason, so close such an object again.
 		entry.ReapplyQuota()
+		// An object that needs no memory is always within its quota, even if its previous version was closed or left out for its size.
 		needsNoMemory := entry.Size.WhenServed == 0
-		if needsNoMemory { // Such an object always fits, whatever was decided about its previous version.
+		if needsNoMemory {
 			const withinQuota = fairshare.Served
 			st.applyQuotaVerdict(entry, withinQuota)
 		}

@@ -42,9 +42,8 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 			collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 			st.routing.MarkConfigMap(key)
 		})
-	// Resolutions are DNS results, for example for the hostname of an auth-url. A route has no separate list for the hostnames that it depends
-	// on. It lists them among its Services, under the made-up key core.KeyOfName(hostname). Marking that key as a dirty Service therefore
-	// rebuilds the route.
+	// Resolutions are DNS results, for example for the hostname of an auth-url. A route records its dependency on a hostname as if the
+	// hostname were a Service, under the made-up key core.KeyOfName(hostname). So marking that key in DirtyServices rebuilds the route.
 	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution,
 		func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 			collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
@@ -83,8 +82,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		replacement = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// The lists OurObjects and ShadowedObjects still describe the old entry. Copy its two flags, so that the flags agree with those lists. A
-			// later step, ChooseVersions, updates the flags and the lists together.
+			// A later step, ChooseVersions, updates the lists OurObjects and ShadowedObjects only if it changes one of these two flags. So the new
+			// entry must start with the flags of the old one, which are what those lists currently show.
 			replacement.Ours = old.Ours         // meant for this gateway
 			replacement.Shadowed = old.Shadowed // still owned by another controller
 		}
