@@ -131,9 +131,8 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
-	// relevantProblems takes from its first build the problems of the subject. It also takes the problems of other objects in the same
-	// namespace, unless the second build has them too. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not
-	// check.
+	// Collect the problems that matter, before and after the change: those of the subject, and those of other objects in its namespace that
+	// only one of the two builds has. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not check.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
 	// classify turns some problems into warnings, such as a missing dependency. After diffProblems, only the subject's new problems are still
@@ -177,9 +176,9 @@ func (v *Validator) trialBuild(
 		if len(rejected) == 0 {
 			break
 		}
-		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object. The method
-		// RejectProfile would rebuild all hosts. RejectProfileOfChanges affects only the hosts that are rebuilt anyway. The object's hosts are
-		// among them, because the object gets a fresh UID in each round.
+		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object. Unlike
+		// RejectProfile, RejectProfileOfChanges does not rebuild all hosts: it takes effect only on hosts that are rebuilt anyway. That is enough
+		// here, because the object gets a fresh UID in each round, which makes the Builder rebuild its hosts.
 		for name, reason := range rejected {
 			v.builder.RejectProfileOfChanges(name, reason)
 		}
@@ -270,8 +269,8 @@ func (v *Validator) fetchUnwatched(
 	if v.config.Lookup == nil {
 		return nil
 	}
-	// fetch looks up those keys that are not in the sorted list watched. It adds each object that it finds to a copy of the snapshot, and
-	// stores that copy in both objects and withFetched.
+	// fetch looks up those keys that are not in `watched`, which is sorted. It adds each object that it finds to a copy of the snapshot. That
+	// copy replaces `objects`, so that further objects are added to it, and becomes the result withFetched.
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
 		if slices.Equal(keys, watched) { // the usual case: the change references nothing new
 			return

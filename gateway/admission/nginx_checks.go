@@ -69,8 +69,9 @@ func GuessRegexes(patterns []string) map[string]string {
 	return errorByPattern
 }
 
-// testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
-// It returns the error message for each rejected item, keyed by profile name or server ID.
+// testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks. It returns the error message
+// for each rejected item, keyed by profile name or server ID. Each item is tested only once, so the caller must pass the rejections on to
+// v.builder.
 func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
 	// untested is a reduced model for nginx to test. It gets only the new profiles and servers, and the parts of m that these may refer to.
 	// Profiles must be empty rather than nil, because nil means that the list has to be derived from the routes.

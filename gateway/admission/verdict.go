@@ -42,13 +42,13 @@ func classify(problems []problem.Problem) []problem.Problem {
 // isWarningForAdmission reports whether an object may be stored despite the problem.
 func isWarningForAdmission(p problem.Problem, validatedKinds []string) bool {
 	if p.Reason == problem.ConfigRejected {
-		return false // A setting that nginx rejects is an error, even if the host can be served without it.
+		return false // A setting that nginx rejects is an error, even if the build calls it a warning because it can do without the setting.
 	}
 	if isMissingDependency(p) {
 		return true
 	}
 	if p.Reason == problem.UnreadableInput {
-		return p.Warning // A broken YAML file has no kind. Without this case, the next rule would turn its error into a warning.
+		return p.Warning // A broken YAML file has no kind, so the check for other kinds below would turn its error into a warning.
 	}
 	if !slices.Contains(validatedKinds, p.Object.Kind) {
 		return true
@@ -73,11 +73,11 @@ func isMissingDependency(p problem.Problem) bool {
 	}
 }
 
-// relevantProblems picks the problems of a build that matter for the subject, which is the object under review. A cluster may have
-// thousands of unrelated problems. The result has the subject's own problems, and any problems in its namespace that the other build does
-// not have.
+// relevantProblems picks, from the thousands of problems that a cluster may have, those that matter for the subject, which is the object
+// under review. A build is the configuration computed from all objects. Of `build` and `other`, one includes the change under review, and
+// the other does not.
 //
-// A build is the configuration computed from all objects. One of the two builds includes the change under review, and the other does not.
+// The result has these problems of `build`: all of the subject's, and those of other objects in its namespace that `other` does not have.
 func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
 	// Both lists are sorted, so each search continues where the previous search ended.
@@ -114,8 +114,8 @@ func isAbout(p problem.Problem, subject problem.Object) bool {
 	return p.Object.Kind == subject.Kind && p.Object.Name == subject.Name
 }
 
-// diffProblems compares the problems before and after a change. It returns all current problems of the subject, and the new problems
-// of other objects. Only the subject's new problems can remain errors; all others become warnings.
+// diffProblems compares the problems before and after a change. It returns all problems that the subject has afterwards, and the new
+// problems of other objects. Only a new problem of the subject can be a reason to reject the change, so all others become warnings.
 func diffProblems(before, after []problem.Problem, subject problem.Object) []problem.Problem {
 	existedBefore := matchWithOldProblems(before, after)
 	var reported []problem.Problem
@@ -134,9 +134,9 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 
 // matchWithOldProblems reports for each problem in after whether it already existed in before.
 //
-// An existing problem can look different after an edit. Inserting a path changes its field from paths[0] to paths[1], and replacing
-// a bad value with another bad value changes its message. So there are three passes: exactly, ignoring the field, and ignoring the
-// message. Each old problem is matched only once, so a second copy of an old mistake counts as new.
+// An existing problem can look different after an edit. Inserting a path changes its field from paths[0] to paths[1], and replacing a bad
+// value with another bad value changes its message. So the problems are compared in three passes: first exactly, then ignoring the field,
+// and then ignoring the message instead. Each old problem is matched only once, so a second copy of an old mistake counts as new.
 func matchWithOldProblems(before, after []problem.Problem) []bool {
 	existedBefore := make([]bool, len(after))
 	oldIsMatched := make([]bool, len(before))

@@ -134,8 +134,8 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	for i, c := range in.Claims {
 		requests[i] = &request{Claim: c, previousLease: previous[c.Key()]}
 	}
-	// Each pass handles all objects before the next pass begins. So a younger object that already uses an address keeps it, even if an older
-	// object requests that address.
+	// Each pass handles all objects, oldest first, before the next pass begins. So a younger object that already uses an address keeps it,
+	// even if an older object requests that address.
 	//
 	// All passes after the first call a.choose, which proposes the best addresses for an object, one per IP family. These passes differ only
 	// in which objects they handle, and which proposals they accept. a.grant reserves the addresses, and marks the request as done.
@@ -200,7 +200,7 @@ func (a *allocator) keepCurrent(r *request) {
 		}
 		a.markInUse(r, held.Address)
 	}
-	r.assigned = r.current
+	r.assigned = r.current                 // A later pass may replace this.
 	r.done = r.Addresses.HasInvalidRequest // If the object's address settings are invalid, change nothing.
 }
 
@@ -254,7 +254,7 @@ func (a *allocator) renewPrevious(r *request) {
 // assignExplicit handles the objects that request specific addresses.
 func (a *allocator) assignExplicit(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
-		a.assignAny(r) // a.choose gives such an object the address that it requests, or an error.
+		a.assignAny(r) // Despite its name, assignAny gives such an object only the address that it requests, or reports why it cannot.
 	}
 }
 

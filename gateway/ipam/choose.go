@@ -22,7 +22,7 @@ import (
 
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. An error tells the user what to change.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
-	// An object that already has an address is counted against its namespace's limit, so the limit only stops new objects.
+	// The limit on objects per namespace only stops objects that have no address yet. An object that has one is already part of the count.
 	isFirstAddress := len(req.current) == 0
 	namespaceIsFull := a.MaxObjectsPerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.MaxObjectsPerNamespace
 	if isFirstAddress && namespaceIsFull {
@@ -46,8 +46,8 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 			chosen = append(chosen, candidate)
 			continue
 		}
-		// This family has no address to give. That is acceptable if the object is content with any one family (AnyFamily), and has not requested
-		// a specific address of this family.
+		// There is no address of this IP family. That is acceptable if the object does not need all its families (AnyFamily), and has not
+		// requested a specific address of this family.
 		if familyIsOptional := spec.AnyFamily && !wanted.IsValid(); !familyIsOptional {
 			return nil, err
 		}
@@ -139,9 +139,10 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var searchStart uint64
-	// The edge hosts normally agree on an address through the object's status in Kubernetes. That is not possible if ByHash is set, or if the
-	// object comes from `headgate apply` (Applied). The search then starts at a hash of the name, so that all hosts make the same choice.
-	// Objects with a sharing key hash that key instead, so that they arrive at the same address.
+	// The edge hosts normally agree on an address through the object's status in Kubernetes, and the search starts at the lowest address.
+	// ByHash is set if the hosts share no status, and an object from `headgate apply` (Applied) never has one. The search then starts at a
+	// hash of the object's name, so that all hosts make the same choice independently. Objects with a sharing key hash that key instead, so
+	// that they arrive at the same address.
 	if a.ByHash || req.Meta.Applied() {
 		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
 		searchStart = uint64(crc32.ChecksumIEEE([]byte(name)))

@@ -55,11 +55,9 @@ func (h History) Merge(other History) History {
 	return merged[:min(len(merged), maxFreed)]
 }
 
-// Record returns the history extended by the addresses that were just released. An address counts as released if the previous allocation
-// served it, but it is not in its owner's status any more, for example because the owner was deleted.
-//
-// previous is that allocation: a Lease here is the set of addresses of one object, not a Kubernetes Lease. claims holds the objects that
-// currently exist.
+// Record returns the history extended by the addresses that were just released. previous is the last allocation, with one Lease (the set of
+// addresses of one object, unrelated to the Kubernetes kind) for each owner. claims holds the objects that exist now. An address counts as
+// released if it was served for an owner, but is not in that owner's status any more, for example because the owner was deleted.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
 	hasNoStatus := map[claim.Key]bool{}

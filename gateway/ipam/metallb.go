@@ -81,8 +81,8 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
 		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
 	}
-	// advertised holds the label selectors for the Services that are announced, where "" matches all Services. It starts with the selectors of
-	// the L2Advertisements.
+	// advertised holds the label selectors for the Services that are announced, by ARP or by BGP. "" matches all Services. First collect the
+	// selectors of the L2Advertisements.
 	var advertised []string
 	for _, a := range m.objects.L2Advertisements {
 		if selectsPool(&a.Meta, a.PoolSelection, ipPool) {
@@ -90,7 +90,7 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 		}
 	}
 	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, advertised)
-	// A BGPAdvertisement is only accepted if its selectors include those of the L2Advertisements, so they can replace the list.
+	// A BGPAdvertisement is only accepted if its selectors include those of the L2Advertisements. So bgpSelectors covers both kinds.
 	if len(bgpAdvertisements) > 0 {
 		advertised = bgpSelectors
 	}

@@ -32,9 +32,9 @@ func (m *MetalLB) convertBGPAdvertisements(
 	poolAdvertisements := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
-	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors. The selectors of
-	// the first valid advertisement apply, and an advertisement with other selectors is rejected. Advertisements without selectors match all
-	// Services, so they are tried first.
+	// headgate announces address ranges, not Services. So it cannot treat the Services of one pool differently, and all advertisements of the
+	// pool must have the same Service selectors. The selectors of the first valid advertisement apply, and an advertisement with other
+	// selectors is rejected. Advertisements without selectors match all Services, so they are tried first.
 	var forAllServices, forSomeServices []*snapshot.BGPAdvertisement
 	for _, source := range poolAdvertisements {
 		if len(source.ServiceSelectors) == 0 {
@@ -48,7 +48,8 @@ func (m *MetalLB) convertBGPAdvertisements(
 		var ad bgpconfig.Advertisement
 		var err error
 		switch {
-		// BGP announces every Service of the pool, so its selectors must also include the Services that ARP announces.
+		// BGP announces every address that is assigned from the pool, including those of the Services that were selected only for ARP. So the BGP
+		// selectors must include these Services.
 		case !coversSelectors(selectors, arpSelectors):
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
@@ -190,9 +191,9 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		peer.ASN = peer.LocalASN
 	}
 	if !isUnnumbered {
-		// In its native BGP mode, MetalLB reaches a router that is several hops away even if the BGPPeer does not set ebgpMultiHop. Such a peer
-		// must keep working. A BGPPeer does not say which of MetalLB's modes it was written for. But the native mode has no BFD, so only a peer
-		// without BFD can depend on it. Every eBGP peer without BFD therefore gets multihop, which does no harm if the router is directly
+		// Allow multihop for every eBGP peer without BFD, even if the BGPPeer does not set ebgpMultiHop. The reason is MetalLB's native BGP mode,
+		// which reaches a distant router without that setting, and such a peer must keep working. A BGPPeer does not say which mode it was
+		// written for. But the native mode has no BFD, so a peer with BFD cannot depend on it. Multihop does no harm if the router is directly
 		// connected.
 		mayBeDistant := source.BFDProfile == "" && !peer.IsIBGP()
 		peer.Multihop = source.Multihop || mayBeDistant

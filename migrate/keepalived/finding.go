@@ -118,7 +118,7 @@ func (f *findings) sorted() []Finding {
 		list[i].Places = slices.Compact(places)
 	}
 	slices.SortStableFunc(list, func(a, b Finding) int {
-		// Findings about the whole file have no places, and go last. Comparing the lengths in reverse has that effect.
+		// Findings about the whole file have no places, and go last. If either finding has none, the one with more places comes first.
 		if len(a.Places) == 0 || len(b.Places) == 0 {
 			return cmp.Compare(len(b.Places), len(a.Places))
 		}

@@ -181,9 +181,9 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	}
 }
 
-// candidateNames lists the possible names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". An instance gives
-// several groups if it has addresses on several interfaces. Only the group on the instance's own interface may get the plain name. The
-// suffix "-v6" helps because VRRP allows the same router ID once for IPv4 and once for IPv6.
+// candidateNames lists the possible names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". Groups can compete
+// for a name in two ways. An instance with addresses on several interfaces gives one group for each, and only the group on the instance's
+// own interface may get the plain name. And VRRP allows the same router ID once for IPv4 and once for IPv6, hence the suffix "-v6".
 func (g *group) candidateNames(base string) []string {
 	withInterface := base + "-" + sanitizeName(g.iface)
 	onOwnInterface := g.iface == g.primary().iface
@@ -265,7 +265,8 @@ func (t *translator) reportDifferences(g *group) {
 	}
 }
 
-// warnOfDefaultDelay warns if a group preempts but has no preempt_delay. keepalived would not wait then, but headgate has a default delay.
+// warnOfDefaultDelay adds a finding if a group preempts but has no preempt_delay. keepalived then gives the VIP back to a better host at
+// once, whereas headgate waits for its default delay.
 func (t *translator) warnOfDefaultDelay(v *config.VIP, groups []*group) {
 	getsDefaultDelay := func(g *group) bool { return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary()) }
 	if slices.ContainsFunc(groups, getsDefaultDelay) {

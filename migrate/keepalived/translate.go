@@ -25,8 +25,8 @@ type translator struct {
 	notify             notification
 	origins            []string // for each VIP group, the instances that it came from
 
-	// keywords has three tables, one for each section of the file. Each maps the keywords that have no counterpart in headgate to the kind and
-	// the message of their finding (a remark).
+	// keywords has a table for each of three places in the file: the top level, global_defs, and vrrp_instance or vrrp_sync_group. A table
+	// lists the keywords that have no counterpart in headgate, each with a remark, which is the kind and the message of its finding.
 	keywords struct{ top, global, instance map[string]remark }
 	// addressOptions is a similar table for the options after an address.
 	addressOptions map[string]option
@@ -210,8 +210,8 @@ type notification struct {
 }
 
 // readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported. headgate
-// appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". The messages below refer to the second of them, the
-// name of the VIP, and to the third, the state.
+// appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". In the messages below, the "last argument but one" is
+// therefore the state (MASTER), and the "last argument but two" is the name of the VIP (web).
 func (t *translator) readNotify(s *statement, owner string) {
 	c, err := readCommand(s.raw)
 	switch {

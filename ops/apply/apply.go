@@ -90,8 +90,8 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 		return Result{}, err
 	}
 	defer s.changeLock.release()
-	// The exchange is the current HTTP request and its response. It has the authenticated caller, and the headers of the response. Only a
-	// caller with the flag Owner, such as root, may install plugins.
+	// The exchange is the current HTTP request and its response. It has the authenticated caller, and the headers of the response.
+	// Caller.Owner is true for root and for the daemon's own user on the admin socket. Only they may install plugins.
 	exchange := api.ExchangeOf(ctx)
 	draft, err := prepare(manifeststore.Request{
 		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayChangePlugins: exchange.Caller.Owner,
@@ -150,7 +150,7 @@ func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, buil
 		}
 	}
 	// An Ingress of another class causes no problem, so headgate would ignore it silently. Detect it by its absence from built.ServedObjects,
-	// the sorted keys of the served objects. Report it only if nothing else was found, because another mistake could be why it is not served.
+	// the sorted keys of the served objects. Report it only if `found` is still empty, because another mistake could be why it is not served.
 	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {

@@ -159,8 +159,8 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 		next.Webhooks[0].ClientConfig = generated.Webhooks[0].ClientConfig
 		return c.storeRegistration(ctx, next)
 	}
-	// If an earlier rotation was interrupted after it wrote the Secret, the registration is one generation behind. Catch up first, so
-	// that it is never two generations behind.
+	// The webhook works as long as the registration is at most one rotation behind the Secret. If an earlier rotation was interrupted after it
+	// wrote the Secret, the registration is one behind already. So catch up first, before rotating again.
 	if err := syncRegistrationWithKeys(); err != nil {
 		return err
 	}

@@ -48,7 +48,8 @@ type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket
 	receiver *ipv6.PacketConn // receives ICMPv6 messages
-	// conflicts is told whenever another host claims an address. It passes that on to a running Probe, and to the channel Conflicts.
+	// conflicts is told whenever another host claims an address. It passes that on to a running Probe, and to the channel that Link.Conflicts
+	// returns.
 	conflicts *addrconflict.Tracker
 	closed    chan struct{}
 	closeOnce sync.Once

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// File is a file that nginx.conf refers to, such as a certificate with its key. Path must be in Config.FilesDir, and changes whenever
-// the content changes.
+// File is a file that nginx.conf refers to, such as a certificate with its key. Path must be in Config.FilesDir. The caller must choose
+// another Path whenever the content changes.
 type File struct {
 	Path    string
 	Content []byte

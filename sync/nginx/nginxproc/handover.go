@@ -18,8 +18,8 @@ import (
 // During an upgrade, both masters share the listeners and the control socket, but each has its own shared memory. A push of new routes
 // would reach only one of them. So HandOver stops the old workers as soon as the new master has a worker.
 //
-// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback.
-// In managed mode, nginx is the daemon's child and runs in the foreground. It then ignores WINCH, so it gets QUIT.
+// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback. In
+// managed mode, nginx is the daemon's child and runs in the foreground. A master in the foreground ignores WINCH, so it gets QUIT.
 //
 // HandOver runs before each push, so it is cheap: without an upgrade, it only reads the process titles of the master's parent and
 // children.
@@ -60,8 +60,8 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 }
 
 // findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master. p.master, the master that
-// this process tracks, may be either of them. The pair counts only if the other master also belongs to this proxy, and has a worker that
-// accepts requests.
+// this process tracks, may be either of them. The other one must belong to this proxy too, and must have a worker that accepts requests.
+// Otherwise it is too early for the handover (the new master has no worker yet), or the handover is over (the old master has none left).
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	// If the tracked master is the old one, the new master is among its children.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inheritedSockets holds copies of the listening sockets of orphans: nginx workers whose master process has died.
-// A new master inherits the sockets, so that no connection is refused while the workers are replaced. Binding the addresses anew would
-// leave a gap of 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
+// inheritedSockets holds copies of the listening sockets of old nginx workers. These are usually orphans, whose master process has died. A
+// new master inherits the sockets, so that no connection is refused while the workers are replaced. Binding the addresses anew would leave
+// a gap of 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
 // (https://nginx.org/en/docs/control.html#upgrade).
 type inheritedSockets struct {
 	files   []*os.File
@@ -36,8 +36,8 @@ func (p *Proxy) copyOrphanSockets() inheritedSockets {
 	if err != nil {
 		return inheritedSockets{}
 	}
-	// Copy from the newest worker first. Two workers may have different sockets for the same Unix path, and the file then belongs to the newer
-	// socket.
+	// Copy from the newest worker first, because only the first socket for an address is kept. If a Unix socket's file was recreated, an older
+	// worker still has the previous socket, which no client can reach.
 	slices.SortFunc(orphans, func(a, b process) int { return cmp.Compare(b.started, a.started) })
 	sockets := inheritedSockets{workers: orphans}
 	seen := make(map[string]bool)

@@ -126,7 +126,8 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 		return true
 	}
 	if h.PID == 0 {
-		// The process is hidden from this user. If its unit is known, it is another unit than nginx's. Otherwise the holder is unknown.
+		// The process is hidden from this user. A known unit cannot be nginx's, or the check above would have matched. Without a unit, the holder
+		// is unknown.
 		return h.Unit == ""
 	}
 	holderProcess, ok := inspectProcess(h.PID)
@@ -137,7 +138,7 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	if strings.Contains(holderProcess.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
-	// A worker is recognised by its master or, if the master has died, by its control socket.
+	// A worker is recognised by its master or, if the master has died, by the fact that it has this proxy's control socket open.
 	parent, ok := inspectProcess(holderProcess.parent)
 	if ok && parent.isMasterFor(p.cfg.Conf) {
 		return true

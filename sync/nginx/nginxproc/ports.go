@@ -23,8 +23,8 @@ func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, heldByService b
 	if reason == "" {
 		return "", false
 	}
-	// Check a second time, to rule out a race. A worker of our own nginx may still hold the port after its master has died. If that worker
-	// closes its sockets during the first check, it cannot be identified, and looks like another program.
+	// Before reporting a conflict, check a second time. A worker of our own nginx may still hold the port after its master has died. If that
+	// worker exits in the middle of the first check, the port's holder cannot be identified, and looks like another program.
 	return p.examinePort(addr)
 }
 
@@ -105,8 +105,7 @@ func describeConflict(addr netip.AddrPort, holder Holder) (reason string, heldBy
 }
 
 // tryBind binds a socket to the address, with the same socket options as nginx, and closes the socket again. It does not call listen, so it
-// neither
-// receives connections nor blocks another program.
+// neither receives connections nor blocks another program.
 func tryBind(addr netip.AddrPort) error {
 	family := unix.AF_INET6
 	var address unix.Sockaddr = &unix.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()}

@@ -26,7 +26,7 @@ type process struct {
 	started    uint64 // clock ticks since boot (proc(5), field 22)
 	parent     int
 	title      string // the command line, NULs as spaces
-	forkedOnly bool   // forked, but has called neither exec nor setsid, like an nginx worker
+	forkedOnly bool   // forked, and has called neither exec nor setsid; true for a worker, and false for a master
 }
 
 // forkedFlag is the process flag PF_FORKNOEXEC, "forked but did not exec" (include/linux/sched.h). ps shows it as 1 in the column F.
@@ -95,8 +95,8 @@ func (p process) signal(sig unix.Signal) error {
 	return nil
 }
 
-// kill sends SIGKILL to a master and waits for it to exit. Its workers keep serving. A graceful stop would stop the workers too, and
-// would delete the Unix socket files, which the next master uses under the same paths.
+// kill sends SIGKILL to a master and waits for it to exit. Its workers keep serving. That is why it does not stop the master gracefully:
+// the master would then stop its workers too, and would delete the Unix socket files, whose paths the next master uses.
 func (p process) kill(ctx context.Context, maxWait time.Duration) error {
 	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

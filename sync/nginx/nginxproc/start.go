@@ -155,7 +155,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	if !ok {
 		master = process{pid: pid} // nginx has already exited; the waits below report that
 	}
-	// Stop the orphaned workers as soon as a new worker accepts connections.
+	// Wait until the new master has a worker that accepts connections, and then stop the orphans.
 	if !inherited.isEmpty() {
 		if err := p.replaceOrphans(ctx, diagnosis, master, inherited); err != nil {
 			return errors.Join(p.newReloadError("start", diagnosis, err), p.abortStart(ctx, cmd.Process, master))
@@ -173,8 +173,8 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	return nil
 }
 
-// abortStart terminates a master that failed to come up, together with its workers. If the master has already died, its workers are
-// left running, because they may be serving requests.
+// abortStart terminates a master that failed to come up, together with its workers. If the master has already died, its workers are left
+// running, because they may be serving requests. child and master are the same process: child is the handle with which to reap it.
 func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master process) error {
 	if !master.alive() {
 		_, _ = child.Wait() // the error log has the cause

@@ -68,8 +68,8 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 		}
 	}
 	orphans, err := p.findOrphans()
-	// If the current master is dying right now, its workers must keep serving. They already look like orphans, because a dying process loses
-	// its title, and so no longer counts as a master. But they still have it as their parent, so leave those out.
+	// If the current master is dying right now, its workers must keep serving. findOrphans lists them, because a dying process loses its
+	// title, and so does not count as a master. Their parent PID is still that of p.master, so use it to take them off the list.
 	orphans = slices.DeleteFunc(orphans, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
 		return err

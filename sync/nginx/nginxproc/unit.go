@@ -118,8 +118,8 @@ func containsProcess(list []process, wanted process) bool {
 }
 
 // startDetached starts nginx so that it outlives this process. nginx logs to this process's standard error.
-// Normally nginx daemonizes, so the master's PID is unknown and the result is the zero process. With inherited listeners, nginx does
-// not daemonize, and the result is the master.
+// Normally nginx daemonizes, so the master's PID is unknown and the result is the zero process. If nginx inherits listeners, it does not
+// daemonize. The started process is then the master itself, and is returned.
 func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...)
@@ -244,7 +244,7 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	if !ok {
 		return false, ErrNotRunning
 	}
-	// nginx ignores USR2 while the master from before an earlier upgrade is still alive.
+	// If oldMaster came from an earlier upgrade, its own predecessor may still be draining. nginx ignores USR2 as long as that process lives.
 	if err := p.killPreviousMaster(ctx, oldMaster); err != nil {
 		return false, err
 	}

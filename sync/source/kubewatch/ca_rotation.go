@@ -137,8 +137,8 @@ func (k *knownServers) storeCABundle(file loadedKubeconfig, bundle string) {
 	defer k.mu.Unlock()
 	before := k.stored.CABundle
 	next := learnedCABundle{ClusterHash: file.clusterHash(), Bundle: bundle}
-	// A CA that the kubeconfig lacks proves no rotation, because some distributions always publish several CAs. So a rotation is
-	// detected only if there is an earlier bundle of the same cluster, and that bundle lacks the CA too.
+	// Detect a rotation: the bundle has a CA that neither the kubeconfig nor the previous bundle of this cluster had. The first bundle never
+	// counts as a rotation, even if it has more CAs than the kubeconfig, because some distributions always publish several.
 	if before.ClusterHash == next.ClusterHash {
 		next.KubeconfigHashAtRotation = before.KubeconfigHashAtRotation
 		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))

@@ -224,8 +224,8 @@ func (c *configMaps) copyFromStore(key snapshot.Key, store cache.Store) {
 	}
 }
 
-// markForbidden stores a placeholder for a ConfigMap that RBAC denies access to. It keeps an earlier version that was read, and a
-// placeholder that already says Forbidden.
+// markForbidden stores a placeholder for a ConfigMap that RBAC denies access to. If the tables already have the ConfigMap's content, for
+// example from the previous session, that content stays.
 func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())

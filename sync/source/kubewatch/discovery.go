@@ -50,17 +50,17 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 // isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
 // exist.
 //
-// kind.RequiredSibling can name a second resource that must be served too. Calico needs this, because its API group can have two sources.
-// headgate reads Calico's CRDs, but not Calico's aggregated API server, which only mirrors other objects. Only the CRDs include the
-// resource "ipamblocks", so that resource tells the two apart.
+// kind.RequiredSibling can name a second resource that must be served too. Calico needs this, because either of two things can serve its
+// API group. headgate reads Calico's CRDs, but not Calico's aggregated API server, which only mirrors other objects. The CRDs include the
+// resource "ipamblocks", and the aggregated server does not.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		if apierrors.IsNotFound(err) {
 			return false
 		}
-		// Any other error leaves the result in doubt, with one exception. If the main API server is ready, a 503 means that the group belongs to
-		// an aggregated API server that is down. The group then does not come from CRDs.
+		// After any other error, assume that the kind exists. The exception is a 503 for a kind like Calico's while the main API server is ready.
+		// The main server would answer for its own CRDs, so the group must belong to an aggregated API server that is down.
 		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
 			checkReady(ctx, client.Discovery().RESTClient()) == nil
 		return !isAggregated

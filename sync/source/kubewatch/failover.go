@@ -42,18 +42,20 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 			continue
 		}
 		newest := sessions[len(sessions)-1]
-		others := s.servers.failoverServers(newest.kubeconfig.config)
-		var kubeconfigServer netip.AddrPort // the zero address
+		others := s.servers.failoverServers(newest.kubeconfig.config) // the known servers other than the one in the kubeconfig
+		var kubeconfigServer netip.AddrPort                           // the zero address
 		recovered := newest.health.currentHealth().LastError == ""
 		canReturnToKubeconfigServer := newest.failoverServer.IsValid() // the session uses another server since an earlier failover
 		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
 			continue
 		}
-		// The server in use (newest.failoverServer) comes first, so that one lost packet does not make us read the whole cluster again.
+		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again. That server is
+		// newest.failoverServer, which is the zero address if there has been no failover.
 		preferred := slices.Concat([]netip.AddrPort{newest.failoverServer, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
-		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
+		// For Source.Health, record whether the search has failed and some server's certificate came from an unknown CA. That happens if the
+		// cluster was rebuilt.
 		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.failoverServer {
 			select {

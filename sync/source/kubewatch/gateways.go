@@ -131,8 +131,8 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 }
 
 // holdsRoutesBack reports whether routes must be withheld because the given kind of policy has not been listed yet. Routes always wait for
-// BackendTLSPolicies. They wait for another product's policies only if listing those has failed with an error, and not if RBAC forbids it.
-// The caller holds t.mu.
+// BackendTLSPolicies. They wait for another product's policies while those are loading or their list fails, both of which have the cause
+// Failed. They do not wait if RBAC forbids reading them. The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 	// t.unread holds, for each kind that cannot be read, the reason why.
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed

@@ -44,8 +44,8 @@ type healthMonitor struct {
 	log        *slog.Logger
 	kubeconfig string        // its path, for messages
 	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
-	// recordFault is called for each sign of an unstable connection, such as a single failed request. A fault alone does not make the server
-	// unhealthy. That takes failuresToReport failed polls in a row.
+	// recordFault is called for each sign of an unstable connection, such as a single failed request. The loss guard distrusts deletions that
+	// follow a fault. A fault alone does not make the server unhealthy; that takes failuresToReport failed polls in a row.
 	recordFault func(reason string)
 	synced      atomic.Bool // true once the informers have finished their initial lists
 	// onRecovery is called when the server responds again after a failure. If it returns false, it is called again after the next successful
@@ -160,7 +160,7 @@ func (h *healthMonitor) recordPoll(err error) bool {
 		h.healthy = false
 		h.since = time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
-	case !h.healthy && isFirstFailure: // The monitor starts as unhealthy, so this is a failure of its very first poll.
+	case !h.healthy && isFirstFailure: // The monitor starts as unhealthy, and its very first poll has failed.
 		h.log.Warn("the API server cannot be used: retrying", "err", h.lastError)
 	}
 	return false
@@ -283,7 +283,7 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 		return
 	}
 	if succeeded := status < http.StatusMultipleChoices; succeeded {
-		// After the initial lists, an informer lists again only if it has lost its watch.
+		// After the initial lists, an informer lists again only if it has lost its watch. So even this success is a sign of a fault.
 		if h.synced.Load() && isFullList(request, read) {
 			h.recordFault("the " + read.resource + " were listed again")
 		}

@@ -46,9 +46,9 @@ func (s *Source) Reading() Reading {
 	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.promotedAt}
 }
 
-// Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing that
-// has just begun. Unlike Relist, it counts as a fault of the connection. So if objects are missing from the new list, the loss guard does
-// not assume that they were really deleted.
+// Reconnect lists all objects again in a new session, for use when the watches may have stalled. It does nothing while another new session
+// is listing, unless that one takes too long. Unlike Relist, Reconnect counts as a fault of the connection. So if objects are missing from
+// the new list, the loss guard does not assume that they were really deleted.
 func (s *Source) Reconnect() {
 	all := s.sessions() // the current session, and then the candidate
 	onlyCurrent := len(all) == 1 && s.current.Load() != nil
@@ -89,10 +89,11 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	if !candidate.readsOtherClusterThan(current) || !current.health.currentHealth().Healthy {
 		return false
 	}
-	// The current session's identity may be up to identityPeriod old, so read it again before refusing.
+	// The current session has read its identity up to identityPeriod ago. If the Service default/kubernetes was recreated since, the two
+	// identities differ although the cluster is the same. So read the identity again before refusing.
 	refreshed := current.readIdentity(ctx)
 	if refreshed && !candidate.readsOtherClusterThan(current) {
-		return false // It is the same cluster, whose Service was recreated after the previous read.
+		return false
 	}
 	s.rejectedKubeconfig = candidate.kubeconfig.contentHash // Remember the rejected kubeconfig for chooseKubeconfig.
 	s.mu.Lock()
@@ -128,8 +129,8 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// followIdentity polls the cluster's identity until ctx ends. It calls onSettled after each response that a retry would not change. From
-// attempt number identityAttempts on, it also calls onSettled after a failure.
+// followIdentity polls the cluster's identity until ctx ends. It calls onSettled as soon as the session should stop waiting for the
+// identity: after a definite response (see readIdentity), or after identityAttempts failed reads. Later polls call onSettled again.
 func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry

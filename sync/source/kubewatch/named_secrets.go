@@ -146,8 +146,8 @@ func (n *namedSecrets) syncWatches() bool {
 	if n.runCtx == nil {
 		return false
 	}
-	// Keep the Secrets that RBAC allows reading. allSettled starts as false if the permission for some namespace is still being checked. It
-	// also becomes false below if a watch has not synced.
+	// n.grants filters out the Secrets that RBAC does not allow reading; a nil n.grants allows all. allSettled starts as false if the
+	// permission for some namespace is still being checked. It also becomes false below if a watch has not synced.
 	readable, allSettled := n.grants.setWantedSecrets(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
@@ -252,7 +252,7 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	ctx, cancel := context.WithCancel(n.runCtx)
 	w.cancel = cancel
 	if inWatchedNamespace := len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace); inWatchedNamespace {
-		// The administrator may revoke access to this namespace's Secrets on purpose. The periodic permission check then ends the watch.
+		// In a watched namespace, the administrator may revoke access to Secrets on purpose. The periodic permission check then ends this watch.
 		// Mark its requests, so that a 403 in the meantime is not reported as a missing permission.
 		ctx = context.WithValue(ctx, refusalExpected{}, true)
 	}

@@ -48,8 +48,8 @@ func (c *cachedObject) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.resourceVersion}
 }
 
-// sameAs reports whether other has the same value and fault, compared by pointer. It ignores the status. other is the previous version of
-// the object, as an informer's event delivers it.
+// sameAs reports whether other has the same value and fault as c, ignoring the status. Comparing pointers is enough, because objectCache
+// reuses them for unchanged content. other is the previous version of the object, as an informer's event delivers it.
 func (c *cachedObject) sameAs(other any) bool {
 	o, ok := other.(*cachedObject)
 	return ok && c.value == o.value && c.fault == o.fault
@@ -158,7 +158,7 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 	return fresh
 }
 
-// drop removes a deleted object from the cache, unless a newer object has already taken its name.
+// drop removes a deleted object from the cache, unless the cache already has another version, or a new object of the same name.
 func (c *objectCache) drop(deleted *cachedObject) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -158,10 +158,10 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 	for version != "" {
 		kind := o.kind
 		kind.Version = version
-		kind.List = o.kind.ListAt(version) // converts the objects of this API version
+		kind.List = o.kind.ListAt(version) // the function that lists this API version
 		err := o.runInformers(ctx, kind)
-		// The informers also fail if the CRD was upgraded or removed. After an upgrade, continue with the new version. After a removal, the new
-		// version is "", which ends the loop.
+		// The informers have stopped. One possible cause is that the CRD was upgraded or removed, so check the version again. After an upgrade,
+		// continue with the new version. After a removal, the new version is "", which ends the loop.
 		if newVersion := o.versionToWatch(ctx); newVersion != version {
 			version = newVersion
 			continue
@@ -188,7 +188,8 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 		return version
 	}
 	// The kind seems to be missing. But an API server that is still starting does not know its CRDs yet, and trusting its response could
-	// remove routes or their policies. So if routes depend on a kind that has just disappeared, a ready server must confirm that it is gone.
+	// remove routes or their policies. So a ready server must confirm the absence, unless it was known before, or no route depends on the
+	// kind.
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
 	if wasAbsentBefore || !o.routesDependOnKind() {
 		return ""
@@ -199,8 +200,9 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	return ServedVersion(ctx, client, o.kind) // Ask again, now that the server is known to be ready.
 }
 
-// routesDependOnKind reports whether the kind can affect the routes that headgate serves at present. Ingresses can use EdgePolicies and
-// other products' middlewares (ForeignFilters). The remaining kinds matter only while Gateway API is in use.
+// routesDependOnKind reports whether the kind can affect the routes that headgate serves at present. EdgePolicies and other products'
+// middlewares (ForeignFilters) always can, because Ingresses use them too. The other kinds of canAffectRoutes matter only while Gateway API
+// is in use.
 func (o *optionalKind) routesDependOnKind() bool {
 	usableByIngresses := o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
 	return canAffectRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())

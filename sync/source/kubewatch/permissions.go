@@ -77,8 +77,8 @@ func (s *session) reviewPermissions(ctx context.Context) {
 		if missing, err := s.missingPermissions(ctx, s.permissionsInUse()); err == nil {
 			s.health.setMissing(missing)
 		}
-		// If the access to Secrets has changed, start a new session. That is safe, because the new session takes over only after it has read the
-		// Secrets that it may read, so no certificate goes missing.
+		// If RBAC has begun or ceased to allow the regular lists of Secrets, start a new session, which decides again how to read them. No
+		// certificate goes missing meanwhile, because the new session takes over only after it has read the Secrets that it may read.
 		if s.secretListsChanged(ctx) && s.canReadRequiredKinds(ctx) {
 			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
 			s.requestRenewal(reconnect)
@@ -86,7 +86,8 @@ func (s *session) reviewPermissions(ctx context.Context) {
 	}
 }
 
-// permissionsInUse returns the permissions that the session relies on. It excludes Secrets, and optional kinds that are not being read.
+// permissionsInUse returns the permissions that the session relies on. It leaves out Secrets, which an administrator may deny on purpose,
+// and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
 	permissions := slices.Concat(s.requiredWatches(), s.writePermissions)
 	// Two groups of kinds are watched only while they are needed: Gateway API, and the custom resources for other products' filters.

@@ -24,16 +24,17 @@ const (
 	grantListTimeout = time.Minute
 )
 
-// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) that may not list them all.
-// A grant is an RBAC permission to read some Secrets. headgate has no list of its grants. It asks the API server about each namespace in
-// which an object references a Secret, and asks again periodically while access is denied.
+// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) whose RBAC role does not
+// allow listing the Secrets of all namespaces. A grant is an RBAC permission to read some Secrets. headgate has no list of its grants. It
+// asks the API server about each namespace in which an object references a Secret, and asks again periodically while access is denied.
 //
 // A "scope" says which Secrets a grant covers. It is a snapshot.Key in one of two forms. {Namespace: "shop"} stands for all Secrets of that
 // namespace. {Namespace: "shop", Name: "tls"} stands for a single Secret that the configuration names, because a role can grant it by name.
 type secretGrants struct {
 	session *session
 	account snapshot.Key // headgate's ServiceAccount, which needs the grants
-	// listDenied holds the namespaces in which the session's regular list of Secrets was denied. "" stands for all namespaces.
+	// listDenied holds the namespaces in which the session's regular list of Secrets was denied, and which therefore need a grant. The key ""
+	// stands for the list across all namespaces.
 	listDenied map[string]bool
 	wake       chan struct{} // capacity 1: a new namespace is wanted
 
@@ -60,9 +61,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
-	// Begin with the namespaces in which the previous session had Secrets, the Secrets that the daemon has asked for by name, and the
-	// namespaces that are likely to have certificates. setWantedSecrets looks only at the namespace of a key, so it also accepts keys without
-	// a name.
+	// Begin with the namespaces in which the previous session had Secrets, those of the Secrets that the daemon has asked for by name, and
+	// those that are likely to have certificates. Some of these keys have no name. That is fine, because a wanted Secret only makes its
+	// namespace a wanted scope.
 	likelyNamespaces := likelySecretNamespaces(s.tables.snapshot())
 	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
@@ -99,8 +100,9 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 	return g.listDenied[metav1.NamespaceAll] || g.listDenied[namespace]
 }
 
-// setWantedSecrets sets the Secrets that objects reference. It returns those that may be read, and whether the API server has allowed or
-// denied each wanted scope. g is nil if no list of Secrets was denied, and every Secret is then readable.
+// setWantedSecrets sets the Secrets that objects reference, and makes their namespaces the wanted scopes. readable lists the Secrets that
+// may be read. allDecided is false while the API server has not yet allowed or denied some wanted scope. It may be called on a nil g, which
+// means that no list of Secrets was denied, and that every Secret is readable.
 func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
 	if g == nil {
 		return secrets, true
@@ -148,7 +150,7 @@ func (g *secretGrants) undecidedScopes() []snapshot.Key {
 func (g *secretGrants) run(ctx context.Context) {
 	newGrantsTicker := time.NewTicker(g.session.recheckInterval)
 	defer newGrantsTicker.Stop()
-	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // 4 × 15 s by default
+	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // checks the watched scopes; by default once a minute
 	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
@@ -261,8 +263,8 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 	return stop, nil
 }
 
-// handleForbidden records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the
-// scope's Secrets.
+// handleForbidden records that access to a scope is denied, and stops watching it. But a watched scope is left as it is unless the denial
+// is deliberate, so that a passing RBAC problem does not remove certificates that are in use.
 func (g *secretGrants) handleForbidden(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	alreadyForbidden := g.forbidden[scope]
@@ -289,7 +291,8 @@ func (g *secretGrants) handleForbidden(scope snapshot.Key, isDenialDeliberate fu
 	return true
 }
 
-// forgetSecrets drops the Secrets of a scope, except those that another watch covers. g.mu is held.
+// forgetSecrets drops the Secrets of a scope, except those that another scope's watch covers. For example, "shop/tls" stays after the grant
+// for the namespace "shop" is withdrawn, if it is also granted by name. The caller holds g.mu.
 func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 	// The tables hold the objects from which the session makes its snapshots.
 	g.session.tables.retainTLSSecrets(func(key snapshot.Key) bool {

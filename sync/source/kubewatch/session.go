@@ -59,10 +59,11 @@ type session struct {
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records
 
-	// These kinds are watched only once they are needed.
+	// These two groups of kinds are watched only once they are needed.
 	gatewayKinds       onDemandKinds // the kinds of Gateway API
 	foreignFilterKinds onDemandKinds // other products' middlewares and plugins
-	groups             apiGroups     // caches which API groups the cluster has
+
+	groups apiGroups // caches which API groups the cluster has
 
 	optionals         []*optionalKind    // kinds that may be forbidden or not installed
 	requiredInformers []requiredInformer // the informers that the first snapshot waits for
@@ -284,13 +285,14 @@ func (s *session) awaitSync(ctx context.Context) {
 	if !s.awaitRequiredKinds(ctx) {
 		return
 	}
-	// Read the cluster's UID in the background. It shows whether a new kubeconfig leads to another cluster.
+	// Read the cluster's UID in the background. It shows whether a new kubeconfig leads to another cluster. `identified` is closed once the
+	// UID is known, or the first attempts have failed.
 	identified := make(chan struct{})
 	markIdentified := sync.OnceFunc(func() { close(identified) })
 	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
-	// Start the on-demand watches that the objects read so far call for. Usually the arrival of a GatewayClass has done that already,
-	// but headgate may also serve the Gateways of another controller, without a class of its own.
+	// Start the watches on Gateway API and on other products' filters, if they are needed. The arrival of a GatewayClass has usually started
+	// the former already. But no such class arrives if headgate only serves the Gateways of another controller.
 	s.startNeededWatches()
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gatewayKinds.kinds)
@@ -298,7 +300,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	if s.foreignFilterKinds.isDemanded() {
 		s.awaitOptionals(ctx, s.foreignFilterKinds.kinds)
 	}
-	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
+	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it. Otherwise it returns nil.
 	grants := s.startGrants(ctx)
 	s.namedSecrets.start(ctx, grants)
 	s.configMaps.start(ctx)

@@ -61,8 +61,8 @@ type Config struct {
 	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the leader-election Lease of the headgate hosts. On it, they record which Ingresses without a class they serve, and that
-	// record becomes Snapshot.Classless. With the zero value, the Lease is not read.
+	// Lease is the leader-election Lease of the headgate hosts. The hosts also use it to share the list of the Ingresses that they serve
+	// although these have no class. That list becomes Snapshot.Classless. With the zero value, the Lease is not read.
 	Lease snapshot.Key
 	// Writes are the permissions that users of Client need. They are checked periodically, together with the permissions to watch.
 	Writes []Permission
@@ -92,7 +92,7 @@ type Source struct {
 	// failoverFoundUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	failoverFoundUnknownCA atomic.Bool
 
-	validateKubeconfig func(path, server string) error // the owner's own check of each kubeconfig that is read; may be nil
+	validateKubeconfig func(path, server string) error // set by SetKubeconfigValidator; may be nil
 
 	serverFailed     chan struct{} // capacity 1: a session has failed a health check
 	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
@@ -238,6 +238,7 @@ func (s *Source) Health() Health {
 		h = Health{Since: kubeconfigChangedAt, LastError: kubeconfigProblem}
 	}
 	h.KubeconfigError = kubeconfigProblem
+	// An unknown CA is reported if the session's own server has one, or a server that was tried for a failover.
 	metUnknownCA := h.UnknownCA || s.failoverFoundUnknownCA.Load()
 	h.UnknownCA = metUnknownCA && !h.Healthy
 	h.LastFault, h.FaultReason = s.callbacks.lastFault()
@@ -329,7 +330,7 @@ func (s *Source) Run(ctx context.Context) error {
 			}
 		case <-s.candidateSynced():
 			refused := s.refuseOtherCluster(ctx)
-			if refused { // The candidate has read another cluster, and was discarded. The current session stays.
+			if refused { // The candidate has read another cluster, and was discarded. Record the current session's kubeconfig as the one in use.
 				lastTried = s.current.Load().kubeconfig.contentHash
 			} else {
 				s.promoteCandidate()
@@ -338,7 +339,7 @@ func (s *Source) Run(ctx context.Context) error {
 			s.failOver(ctx, request)
 		case reason := <-s.renewalRequests(): // a session asks to be replaced
 			lastTried = fingerprint{}
-			if reason == rewind { // etcd was restored from a backup, so a cached resourceVersion may stand for other content.
+			if reason == rewind { // etcd was restored from a backup, so a resourceVersion in the cache may now stand for other content.
 				s.objectCache = newObjectCache()
 			}
 			s.mu.Lock()
@@ -375,8 +376,8 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	// A new token in a token file does not change the kubeconfig's hash, and client-go picks it up within a minute. A new session is needed
-	// only if the old token already gets 401. file.token is the hash of the token file.
+	// A renewed token file normally needs no new session: it does not change contentHash, and client-go reads the file again within a minute.
+	// But if the old token already gets 401, start a new session at once. file.token is the hash of the token file.
 	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
 	if file.contentHash == lastTried && !rejectedTokenRenewed {
 		return lastTried
@@ -419,7 +420,7 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	if !s.candidateHasSameKubeconfig && !triedBefore {
 		s.kubeconfigChangedAt = time.Now()
 	}
-	candidate.tables.setControllers(s.controllers)
+	candidate.tables.setControllers(s.controllers) // Give the candidate the settings that can change at runtime.
 	candidate.tables.setAdoption(s.adoption)
 	if !s.candidateHasSameKubeconfig { // With a new kubeconfig, this is no longer just a relist.
 		s.plannedRelist = false
@@ -430,8 +431,8 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	if replacedCandidate != nil {
 		replacedCandidate.stop()
 	}
-	// If the GatewayClasses from the previous session or from disk show that headgate serves Gateways, watch the Gateway API kinds at once,
-	// without waiting until the candidate has listed the classes.
+	// The Gateway API kinds are normally watched only after a GatewayClass of headgate has been listed. If the previous session, or the copy
+	// on disk, already had such a class, start those watches at once.
 	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
 	if candidate.tables.usesGateways(previous.objects) {
 		candidate.enableGatewayWatches()
@@ -526,10 +527,11 @@ func (s *Source) promoteCandidate() {
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
-	// On the same cluster, carry over what the candidate lacks: first the ConfigMaps, and then the kinds that it cannot read.
+	// If the candidate reads the same cluster, let it inherit the ConfigMaps that it has not read yet.
 	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
 		candidate.configMaps.inherit(old.tables.snapshot())
 	}
+	// Then let it inherit the kinds that it cannot read, from the old session or from disk.
 	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
 	previous := s.previousState(candidate, isUnreadable)
 	if candidate.tables.usesGateways(previous.objects) {

@@ -13,9 +13,11 @@ import (
 // them. Changes are collected, and applied when the next snapshot is requested.
 //
 // An "optional" kind is one without which headgate can run, such as a kind whose CRD is not installed or that RBAC forbids. If the tables
-// have no objects of such a kind, the cluster may have none, or they may not have arrived yet. The kind is "known" once that doubt is gone.
-// This matters because an HTTPRoute may arrive before the policy that protects it. So the Gateway API kinds are "withheld" from snapshots
-// until the kinds of their policies are known.
+// have no objects of such a kind, either the cluster has none, or they have not arrived yet. The kind is "known" once that doubt is gone.
+//
+// This matters because an HTTPRoute may arrive before the policy that protects it. So routes are "withheld" until the kinds of their
+// policies are known: their changes stay in pendingChanges, and do not reach a snapshot. Any Gateway API kind that is not known itself is
+// withheld too.
 type tables struct {
 	kinds []snapshot.Kind
 
@@ -76,9 +78,9 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 		t.objects[id] = o
 	}
 	if id.kind == secretKind || id.kind == secretByNameKind {
-		// Secrets come from two watches, whose objects are stored under different kinds: all TLS Secrets (secretKind), and other Secrets that are
-		// referenced by name. A snapshot has one list for both, so id and o are changed to describe the entry in that list. If both watches have
-		// a Secret, it was recreated with another type and one watch has not noticed yet. Until it does, the TLS Secret wins.
+		// A snapshot has one list of Secrets, but the tables store them under two kinds: secretKind for the watch on all TLS Secrets, and
+		// secretByNameKind for other Secrets that are watched by name. So record the change under secretKind, with whichever version exists. If
+		// both exist, the Secret was recreated with another type, and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
 		o = cmp.Or(t.objects[id], t.objects[objectID{kind: secretByNameKind, key: id.key}])
 	}
@@ -130,21 +132,21 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	}
 	t.unread[u.Kind] = u
 	t.cachedSnapshot = nil
-	if u.Cause == snapshot.NotInstalled {
+	if u.Cause == snapshot.NotInstalled { // Without a CRD, the kind certainly has no objects.
 		t.knownKinds[u.Kind] = true
 		noneExists := func(snapshot.Key) bool { return false }
 		t.prune(u.Kind, noneExists)
 	} else if kind, _ := snapshot.KindNamed(u.Kind); kind.Foreign() && u.Cause == snapshot.Forbidden {
-		// This is a policy kind of another gateway product, and headgate may not read it. Count it as known, so that routes stop waiting
-		// for it, even if a later attempt fails in another way.
+		// This is a policy or filter of another gateway product, and RBAC does not let headgate read it. Waiting would not help, so count the
+		// kind as known. Routes then stop waiting for it, even if a later attempt fails in another way.
 		t.knownKinds[u.Kind] = true
 	}
 	return true
 }
 
-// markOverdue is called when a kind's initial list takes too long. While that list is awaited, the kind's entry in t.unread equals
-// notListedYet(kind), and exactly that value is not reported as a fault. markOverdue extends the message, so that the entry differs and is
-// reported. It returns false if the kind has any other entry.
+// markOverdue is called when a kind's initial list takes too long, and makes gatewayFaults report that. gatewayFaults skips a kind whose
+// entry in t.unread is exactly notListedYet(kind), because that kind is still loading. So it is enough to extend the entry's message.
+// markOverdue returns false if the kind is not loading any more.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -134,7 +134,8 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	if err := checkContent(parsed, current, base); err != nil {
 		return nil, err
 	}
-	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest.
+	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest. next.Created lists exactly the
+	// objects that the manifest already had.
 	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
 	added := slices.DeleteFunc(slices.Clone(parsed.objects), existedBefore)
 	servedNow := all.addedTo(base) // the base plus all stored manifests
@@ -294,8 +295,8 @@ func (o *Overlay) forgetOldestDeleted(all manifestsByName) {
 // Purge removes the old versions of the manifest v.Name from the disk, and keeps only its current version.
 func (o *Overlay) Purge(v Version) error { return o.disk.prune(v.Name, 1) }
 
-// WhatIf returns the snapshot that would be served if the manifests in text were applied. An object that replaces an existing one
-// inherits its metadata, including its creation time.
+// WhatIf returns the snapshot that would be served if the manifests in text were applied. An object that replaces an existing one inherits
+// its UID, origin and creation time, so that it counts as an edit of that object.
 func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	base, err := o.lastBase()
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().addedTo(base) }
 
 // addedTo adds the applied objects and plugins to base. If base has an object of the same name, the applied object wins, and a warning is
-// added. The applied object must be the older of the two, because `headgate apply` rejects an object that already exists in base.
+// added. That follows the rule that the older object wins: `headgate apply` rejects an object that already exists in base, so the object in
+// base must have been created later.
 func (st manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
 	var plugins []*snapshot.Plugin
@@ -87,7 +88,8 @@ func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapsho
 	return &next
 }
 
-// Overlay is the snapshot layer of the applied manifests, and the only way to change a Store.
+// Overlay is the snapshot layer of the applied manifests, and the only way to change a Store. The layer has a version of its own, which
+// rises with each change of any manifest. The versions in the fields below are of that kind, and are not those of a single manifest.
 type Overlay struct {
 	*Store
 	*layers.Notifier // signals changes to the reconcile loop, and provides the layer's current Version
@@ -122,8 +124,8 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 
 // MarkApplied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
 func (o *Overlay) MarkApplied(problems []problem.Problem) {
-	// Find the manifests that wait for an nginx reload, which the problem SettingsWait indicates. The origin of an applied object names its
-	// manifest and line, as in "applied/shop:12".
+	// Find the manifests whose settings are delayed until the next nginx reload. Their objects have the problem SettingsWait. The origin of an
+	// applied object names its manifest and line, as in "applied/shop:12".
 	waiting := map[string]bool{}
 	for _, p := range problems {
 		if origin, applied := strings.CutPrefix(p.Object.Origin, snapshot.AppliedOrigin); applied && p.Reason == problem.SettingsWait {
@@ -141,7 +143,8 @@ func (o *Overlay) MarkApplied(problems []problem.Problem) {
 	}
 }
 
-// AwaitServed waits until the proxy serves the current version of a manifest. It returns false if ctx ends first.
+// AwaitServed waits until the proxy serves the latest change of the layer, and the named manifest does not wait for an nginx reload. It
+// returns false if ctx ends first.
 func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()

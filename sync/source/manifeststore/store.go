@@ -76,7 +76,7 @@ type parsedManifest struct {
 	Version // the metadata; Version.Version is the version number, which starts at 1
 	objects []manifests.Object
 	plugin  *snapshot.Plugin
-	faults  []snapshot.Fault  // the errors from reading or parsing it
+	faults  []snapshot.Fault  // the errors and warnings from reading or parsing the text
 	digest  [sha256.Size]byte // of the text
 }
 
@@ -142,7 +142,8 @@ func (r record) parseText() parsedManifest {
 		return parsedManifest{Version: r.Version, plugin: p}
 	}
 	set := manifests.Parse(origin, []byte(r.Text))
-	// r.Created has the creation times of the objects that earlier versions already had. The other objects are new in this version.
+	// Give each object its creation time. r.Created has the times of the objects that the previous version already had. All other objects were
+	// created with this version.
 	for _, o := range set.Objects {
 		created, existedBefore := r.Created[o.ID()]
 		if !existedBefore {

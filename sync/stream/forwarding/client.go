@@ -49,7 +49,7 @@ type Client struct {
 	attemptDone    chan struct{}                   // closed when the next attempt to send has finished
 	failureMessage string                          // result of FailureMessage
 	acked          *forward.Desired                // the state that the VIP process has acknowledged; nil after a failed attempt
-	verdicts       map[forward.Key]forward.Verdict // whether each service can use direct server return
+	verdicts       map[forward.Key]forward.Verdict // see Verdicts
 }
 
 // NewClient returns a client for the VIP process's Unix socket at path.
@@ -169,8 +169,7 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	}
 	c.patchBase = d
 	c.version = version
-	// The VIP process tests for each service whether direct server return works, in which nodes reply to clients without passing the
-	// gateway. If these verdicts must be updated, the response has a marker line, followed by one line for each service.
+	// If the verdicts have changed, or after a PUT, the response has a marker line, followed by one line with the verdict of each service.
 	if len(response) > 0 && response[0].StartsVerdicts {
 		c.storeVerdicts(response[1:])
 	}
@@ -192,8 +191,8 @@ func (c *Client) storeVerdicts(lines []line) {
 	}
 }
 
-// Verdicts returns, for each service, whether direct server return is possible according to the VIP process. It is nil until that
-// process has responded. The caller must not modify the map.
+// Verdicts returns, for each service, whether the VIP process has found that direct server return works. With direct server return, the
+// nodes reply to clients without passing the gateway. The result is nil until the VIP process has responded. The caller must not modify it.
 func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,9 +27,9 @@ const (
 	maxLineBytes = 1 << 20
 )
 
-// line is one entry in the JSON Lines format of requests, responses and the stored file. The VIP process runs with real-time priority and
-// must pause regularly, which it could not do while it encodes or decodes one large JSON value. With separate lines, writeLines and
-// readLines can call yield for each line.
+// line is one entry in the JSON Lines format of requests, responses and the stored file. The format is used because the VIP process runs
+// with real-time priority, and so must pause regularly. It could not do that in the middle of one large JSON value. writeLines and
+// readLines give it a chance to pause for each line, by calling their argument yield.
 //
 // A line describes one service, one virtual IP address, or the BGP configuration. For example, this message replaces an address:
 //
@@ -44,7 +44,8 @@ type line struct {
 	// Remove deletes Service or Address, instead of adding it.
 	Remove bool          `json:"remove,omitempty"`
 	Stats  forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
-	// Verdict says whether Service can use direct server return. It occurs only in responses.
+	// Verdict says whether Service can use direct server return, in which the nodes reply to clients without passing the gateway. It occurs
+	// only in responses.
 	Verdict forward.Verdict `json:"verdict,omitzero"`
 	// StartsVerdicts is set on the first line of a response whose other lines are the complete list of verdicts.
 	StartsVerdicts bool `json:"verdicts,omitempty"`

@@ -22,7 +22,8 @@ type Kernel interface {
 	Apply(ctx context.Context, d forward.Desired)
 	// Stats returns the traffic counters of each service.
 	Stats() (map[forward.Key]forward.Stats, error)
-	// Verdicts returns, for each service, whether direct server return is possible.
+	// Verdicts returns, for each service, whether direct server return is possible, in which the nodes reply to clients without passing the
+	// gateway.
 	Verdicts() map[forward.Key]forward.Verdict
 }
 
@@ -67,7 +68,8 @@ func (s *Server) Stored() *forward.Desired {
 	if d != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		// Remember the stored BGP configuration. serveChange keeps using it while the daemon sends an incomplete one.
+		// Right after its start, the daemon may not have read the BGP objects yet, and marks its BGP configuration as Incomplete. serveChange
+		// then keeps the previous configuration, so the stored one must be in place.
 		s.desired.Peering = d.Peering
 	}
 	return d
@@ -130,8 +132,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set(versionHeader, s.version)
 	var response []line
-	// Send the verdicts only if they have changed, or after a PUT. The daemon cannot miss a change that way, because it continues with a PUT
-	// whenever it has not received a response.
+	// Send the verdicts only if they have changed, or after a PUT. If a response with new verdicts is lost, the daemon still gets them,
+	// because its next request after any failure is a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
 		response = []line{{StartsVerdicts: true}} // announces that a complete list follows, even if it is empty

@@ -24,9 +24,10 @@ const (
 // clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another.
 // It has steady HTTP load, long-lived connections (conversations), sticky sessions and UDP flows.
 //
-// The scenario embeds clients, and counts their requests and failures in s.current, the result of the running step.
-// Each client sends to a target, which is one way to reach the application: an Ingress (s.ingress), a Gateway API route (s.route),
-// a LoadBalancer Service (s.balancer), or an Ingress with session affinity (s.sticky). Each response names its pod and cluster.
+// The scenario embeds clients, and counts their requests and failures in s.current, the result of the running step. Each client sends to a
+// target, which is one way to reach the application: an Ingress (s.ingress), a Gateway API route (s.route), a LoadBalancer Service
+// (s.balancer), or an Ingress with session affinity (s.sticky). s.targets() returns the first three. Each response names its pod and
+// cluster.
 type clients struct {
 	traffic       []*cnilab.Traffic
 	conversations []*cnilab.Conversation
@@ -99,8 +100,8 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 	return responses
 }
 
-// expectOnly checks that new requests and connections all go to one cluster, on both gateway hosts.
-// The regular targets use virtual IP addresses. An additional target connects directly to the second host's own address.
+// expectOnly checks that new requests and connections all go to one cluster, on both gateway hosts. The targets use virtual IP addresses,
+// which the first host owns. To test the second host too, it also sends to the Ingress at that host's own address.
 func (s *scenario) expectOnly(cluster string) {
 	s.t.Helper()
 	for _, to := range append(s.targets(), s.ingress.atHost(s.hosts[1])) {
@@ -120,8 +121,9 @@ func (s *scenario) expectBoth(targets ...target) {
 	}
 }
 
-// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may reach
-// the wrong one. what describes the results for the failure message.
+// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. Each try opens a connection or a session, and succeeds if
+// that has reached the wanted cluster. The gateway chooses the cluster, so most tries may fail. The parameter `what` names the connections
+// or sessions in the failure message.
 func (s *scenario) retryUntilEnough(what string, try func() bool) {
 	found := 0
 	for range longLivedPerCluster * smallSample { // allows smallSample tries for each success

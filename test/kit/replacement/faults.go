@@ -19,9 +19,12 @@ import (
 // load to the "targets": an Ingress, a Gateway API route and a LoadBalancer Service. They also keep "conversations" open, which are
 // WebSockets and plain TCP connections.
 //
-// shift("green=50") runs `headgate clusters shift` to set the clusters' shares of the traffic. expectOnly and expectBoth check which
-// clusters respond. awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts. Its second argument
-// describes the condition for the failure message. awaitServing waits until a cluster has no problem and all its pods respond.
+// The steps use these helpers:
+//   - shift("green=50") runs `headgate clusters shift` to set the clusters' shares of the traffic.
+//   - expectOnly and expectBoth check which clusters respond.
+//   - awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts. Its second argument describes
+//     the condition for the failure message.
+//   - awaitServing waits until a cluster has no problem and all its pods respond.
 
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
 const FailoverTimeout = time.Second
@@ -68,7 +71,7 @@ func (s *scenario) emptyGreen() {
 	})
 	s.acceptLossOfPods(green)
 	s.expectOnly(blue)
-	// Even as a mere standby, blue must get all requests while green is empty.
+	// Even as a standby, which gets requests only if the other cluster has no healthy pod, blue must get all requests while green is empty.
 	s.shift("green=100 blue=standby")
 	s.expectOnly(blue)
 
@@ -125,8 +128,8 @@ func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
 	host.Reboot()
 	s.awaitCluster(unreadableCluster, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
 
-	// Empty one Service in the readable cluster by giving it a selector that matches no pod, and then restore it. The hosts must notice both
-	// changes.
+	// Check that the hosts still follow the readable cluster. Give one of its Services a selector that matches no pod, so that the hosts list
+	// that Service as Missing in this cluster. Then restore the selector.
 	s.selectPods(readableCluster, "nothing")
 	s.awaitCluster(readableCluster, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
 	s.selectPods(readableCluster, "web")
@@ -190,7 +193,7 @@ func (s *scenario) killBlue() time.Duration {
 	}
 	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
 
-	// Wait until no request has failed for FailoverTimeout, and the outage has lasted its configured minimum.
+	// Wait until no request has failed for FailoverTimeout, and the nodes have been down for at least Config.Outage.
 	var failover time.Duration
 	quietSince := time.Now()
 	s.await(func() error {

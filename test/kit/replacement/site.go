@@ -22,9 +22,9 @@ import (
 //go:embed application.yaml
 var application string
 
-// placeholder is a temporary Service that takes the first address of the pool, 10.50.0.150. Blue's objects then get the following
-// addresses, and the placeholder is deleted. Later, green's objects must inherit blue's addresses. The free first address makes that test
-// meaningful: a fresh allocation would start at .150, so it cannot give the same result by chance.
+// placeholder is a temporary Service that makes a later check meaningful. When the new cluster (green) replaces the old one (blue), green's
+// objects must inherit the addresses of blue's. A fresh allocation would begin at the first address of the pool, 10.50.0.150, and could
+// give the same addresses by chance. So the placeholder occupies .150 while blue's objects get their addresses, and is then deleted.
 const placeholder = `
 apiVersion: v1
 kind: Service

@@ -16,13 +16,14 @@ import (
 //	/admin              /admin with a login        /admin is "closed": it rejects all requests
 //	/old                (removed)                  /old as before, but marked as Withdrawn
 //
-// The mark lets a later stage check that the removed path does not capture requests that are meant for a protected path.
+// The mark lets a later stage check that /old does not capture requests that are meant for a protected path.
 //
 // A claim.Claim lists the hosts and paths of one version. Every field named AccessFingerprint is a fingerprint of access checks, such as
 // a login, and is "" if there are none. IP allow-lists are not part of these fingerprints.
 
-// CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
-// version would reject. It looks only at settings of the whole object. The caller intersects the IP allow-lists of both versions.
+// CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer version
+// would reject. It looks only at the settings of the whole object; WithProtectionOf handles single paths. IP allow-lists need not be equal,
+// because the caller admits only the clients that both versions allow.
 func (v *Version) CanStandInFor(newer *Version) bool {
 	switch {
 	case v.ListedClass != newer.ListedClass: // The Ingress class differs; the old one may be public, or lack a policy.
@@ -38,9 +39,9 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
-	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. It is unsafe if the newer
-	// version has even just an IP allow-list. Suppose that v has a login with "satisfy: any", and the edit replaces it by an allow-list.
-	// Under v, a client outside that list would still get in with the old login.
+	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. A newer version with just an IP
+	// allow-list has an empty fingerprint too, but is not public. Suppose that v has "satisfy: any", so that a login admits a client from
+	// outside any allow-list, and that the edit replaces the login by an allow-list. Under v, an outside client would still get in.
 	hasIPAllowList := newer.IPAllowList != nil
 	return newer.DeclaredAccessFingerprint() == "" && !hasIPAllowList
 }
@@ -58,7 +59,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // Newest links a last good version to the invalid one. The merged claim already includes what it needs from that.
+	merged.Newest = nil // This field links a last good version to the invalid one. The merged claim replaces both, so it needs no link.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -123,7 +124,8 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		m.changed = m.changed || alias.Withdrawn
 	}
 	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Add that alias to the merged host too. Otherwise
-	// its requests could go to a public host such as *.example.com. An alias that only redirects is not added.
+	// its requests could go to a public host such as *.example.com. This is only needed if the newest version has any access check, and if the
+	// alias serves requests instead of redirecting them.
 	for _, alias := range newHost.Aliases {
 		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
@@ -167,7 +169,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	for _, oldPath := range oldPaths {
 		key := m.newest.MatchKeyOf(&oldPath)
 		newPath := newByMatch[key]
-		// As a regex, /admin also matches /admin.php. So an edit that turns the regex off withdraws the path from some requests.
+		// Mark the old path if the edit has removed it. Turning its regex off removes a part of it: as a regex, /admin also matches /admin.php.
 		if newPath == nil || (oldPath.Regex && !newPath.Regex) {
 			oldPath.Withdrawn = true
 			m.changed = true
@@ -175,7 +177,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 			continue
 		}
 		if m.addsCheck(oldByMatch[key], newPath) {
-			continue // The closed path replaces it.
+			continue // The first loop has added a closed path in its place.
 		}
 		// An edit that turns the regex on extends the path's checks to more requests, so take over the wider match.
 		if newPath.Regex && !oldPath.Regex && m.newest.Protects(newPath) {
@@ -190,8 +192,8 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 }
 
 // closedPath returns a copy of a path that rejects all requests. The copy keeps only what the path matches, its position, and the identity
-// of its checks. A path has three fields that can say why it is unusable: one for its policies (ClosedReason), one for its backend
-// (Invalid), and one for the path itself (UnservableReason). All three are set to why.
+// of its checks. The reason `why` goes into each field that can say why a path is unusable: UnservableReason, Backend.Invalid and, if the
+// path has policies, their ClosedReason.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {

@@ -23,10 +23,10 @@ type Version struct {
 	Regexes []string
 	// ImplicitRegexes are literal paths with special characters. They become regexes if another Ingress on the host enables regexes.
 	ImplicitRegexes []string
-	// NewestVersion is usually nil. If an edit has made the object invalid and this is its last good version, NewestVersion holds the
-	// readable part of that edit.
+	// NewestVersion is usually nil. If an edit has made the object invalid, headgate keeps its last good version. In that version,
+	// NewestVersion holds what could be read of the invalid one.
 	NewestVersion *Version
-	// WithoutPolicies is the version as its author wrote it. It is set only in a copy that has policies attached.
+	// WithoutPolicies is set only in the copy of a Version to which its policies have been attached. It points to the original.
 	WithoutPolicies *Version
 	// PolicyAccessFingerprint is a fingerprint of the attached policies that have access checks or are unusable. It is "" if there are none.
 	// The object's own checks are in Claim.AccessFingerprint. Equal fingerprints mean equal checks.
@@ -82,15 +82,15 @@ func (v *Version) HasRequestChecks() bool {
 	return v.AccessFingerprint != "" || v.PolicyAccessFingerprint != ""
 }
 
-// DeclaredAccessFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions
-// shows whether an edit may have changed the checks. It is "" if there are neither checks nor references.
+// DeclaredAccessFingerprint identifies the object's own access checks, and which policies it references. Unlike PolicyAccessFingerprint, it
+// does not depend on the content of those policies. So comparing it between two versions shows whether an edit of the object itself may
+// have changed the checks. It is "" if there are neither checks nor references.
 func (v *Version) DeclaredAccessFingerprint() string {
 	fingerprint := v.AccessFingerprint
 	for _, ref := range v.Policies {
 		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
 		identity := ref.String() + ref.Invalid
-		// Each reference adds one entry to the fingerprint. The policies have not been looked up, so the entry assumes the strictest kind of
-		// check, claim.Selects, which admits only selected clients.
+		// The content of the policy is not known here, so assume the strictest kind of check, one that admits only selected clients.
 		fingerprint += protection.Entry(identity, claim.Selects)
 	}
 	return fingerprint
@@ -137,8 +137,8 @@ func New(c *claim.Claim) *Version {
 	for _, regex := range c.SnippetPatterns { // the regexes in nginx snippets
 		v.Regexes = append(v.Regexes, regex.Text)
 	}
-	// For a regex in a route's match, the proxy validates two forms: as written, and wrapped in a group, which is how it is run.
-	// Otherwise a broken regex such as "a)(b" would pass, because it compiles once it is wrapped.
+	// The proxy wraps the regex of a route's match in a group before it runs it. RegexForms returns both the wrapped regex and the regex as
+	// written, and both must be validated. Otherwise a broken regex such as "a)(b" would pass, because it compiles once it is wrapped.
 	for _, regex := range c.UnvalidatedRegexes {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(regex)...)
 	}
