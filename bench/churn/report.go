@@ -11,9 +11,9 @@ import (
 	"headgate/bench/stage"
 )
 
-// result is printed as JSON on the last line of the report. Each ratio divides a latency percentile during endpoint changes ("churn")
-// by the same percentile of the same proxy without changes ("quiet"). headgate also has a third phase, "busy", in which the API server gets
-// writes that change no endpoint. A load.Segment holds the requests of one phase.
+// result is printed as JSON on the last line of the report. Each ratio divides a latency percentile during endpoint changes ("churn") by
+// the same percentile of the same proxy without changes ("quiet"). headgate also has a third phase, "busy", in which the API server gets
+// writes that change no endpoint. The printed report calls a phase a "stretch", and a load.Segment holds the requests of one phase.
 type result struct {
 	Errors    int         `json:"errors"`
 	Stale     int         `json:"stale_after_ack"` // requests that reached an endpoint after its removal

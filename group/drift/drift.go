@@ -29,8 +29,8 @@ import (
 const (
 	interval = 5 * time.Second // between two rounds of comparison
 	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after the checksums of both hosts have been unchanged
-	// for settleTime (two rounds). In a busy cluster, that may never happen, because one host keeps changing while the other is stuck. So a
-	// mismatch is also reported once either checksum has been unchanged for stuckTime.
+	// for settleTime (two rounds). That would miss a host that is stuck while the other keeps changing, as in a busy cluster. So a mismatch is
+	// also reported once one of the two checksums has been unchanged for stuckTime.
 	settleTime = 8 * time.Second
 	stuckTime  = time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
@@ -47,7 +47,7 @@ type Config struct {
 	Channel group.Channel // lists the other hosts, and sends requests to them
 	// Stamp returns a comparable value, such as a counter, that changes whenever the result of Facts may have changed.
 	Stamp func() any
-	// Facts returns this host's items. It is called only after Stamp has changed.
+	// Facts returns this host's version and items. It is called only after the result of Stamp has changed.
 	Facts func() Facts
 }
 
@@ -145,7 +145,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 		case <-tick.After(interval):
 		}
 		roundCtx, cancel := context.WithTimeout(ctx, interval)
-		// If Members fails, the list is empty, and runRound forgets all hosts. That is intended, because their changes could be missed meanwhile.
+		// If Members fails, the list is empty, and runRound forgets all hosts. That is intended: this host may miss their new summaries during
+		// the failure, so the stored ones cannot be trusted afterwards.
 		hosts, _ := c.cfg.Channel.Members(roundCtx)
 		// Computing the facts is expensive, so do it only after a change, and only if there is a host to compare with.
 		if current := c.cfg.Stamp(); current != stamp && len(hosts) > 0 {

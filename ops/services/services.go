@@ -158,7 +158,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		Port:            stream.Address.Port(),
 		Protocol:        string(stream.Transport),
 		ServerName:      string(stream.ServerName),
-		MoreServerNames: max(0, len(stream.ServerNames)-1),
+		MoreServerNames: max(0, len(stream.ServerNames)-1), // ServerNames lists all names, and ServerName is the first of them
 		Listener:        string(stream.Listener),
 		Pool:            poolNameOf(build, stream.Address.Addr()),
 		Way:             ForwardingMethodOf(stream),
@@ -215,7 +215,7 @@ func addDirectReturn(service *Service, build *compose.Result, stream *model.Stre
 	service.NoDirectReturnReason = build.DirectReturn.Obstacles[key]
 }
 
-// addBackends fills in the backends, and counts their endpoints. It returns the total weight of the backends that have none, and an
+// addBackends fills in the backends, and counts their endpoints. It returns the total weight of the backends that have no endpoint, and an
 // explanation if a NetworkPolicy or a firewall blocks the connections to any backend.
 func addBackends(service *Service, build *compose.Result, stream *model.Stream) (refusedWeight uint32, blockedReason string) {
 	for _, backend := range stream.AllBackends() {
@@ -260,7 +260,7 @@ func Targets(stream *model.Stream) []string {
 	var lines []string
 	for _, b := range stream.AllBackends() {
 		line := "to " + cmp.Or(string(b.Upstream), "nobody: connections are refused")
-		if len(stream.Backends) > 1 {
+		if len(stream.Backends) > 1 { // a single backend gets all connections, so its share is not worth mentioning
 			line = formatShare(stream, b.Weight) + " " + line
 		}
 		// SendProxy is the version of the PROXY protocol that is sent. The function Features already lists the version of the stream as a whole,
@@ -309,8 +309,8 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	service := Service{
 		Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports",
 	}
-	// An address has been assigned, but it is not served until it appears in the object's status. If another controller is known to overwrite
-	// that status, the problem that says so replaces the general explanation.
+	// The load balancer has been assigned an address, but that address is served only once it appears in the object's status. If a problem
+	// says that another controller overwrites the status, that problem replaces the general explanation.
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
 		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)

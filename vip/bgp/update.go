@@ -30,7 +30,8 @@ func (s *session) syncRoutes() error {
 	p := s.peer
 	desired, _ := p.speaker.snapshot()
 	addresses := desired.addresses
-	// If BFD to this router has failed, announce only the addresses that no healthy session can carry.
+	// If BFD to this router has failed, the link may drop traffic. So use this router only as a last resort, for the addresses that no healthy
+	// session can carry.
 	if p.bfdIsBroken() {
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reachability(a) == Reachable })
 	}
@@ -48,8 +49,8 @@ func (s *session) syncRoutes() error {
 		p.announcedRevision = desired.revision
 		p.state.UnsentReason = unsentReason
 	})
-	// Send End-of-RIB only after the first routes. The marker makes a router with graceful restart drop the routes of the previous process. If
-	// no routes come, a timer of the session sends the marker later.
+	// End-of-RIB tells a router with graceful restart to drop the routes that it has kept from the previous process. So do not send it before
+	// the first routes have replaced those. If no routes come, a timer of the session sends it later.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
 	}

@@ -18,9 +18,9 @@ const (
 	maxPendingBindings = 1 << 18
 )
 
-// sentBinding is the state of a binding as the other hosts know it. peer is the client's backend.
+// sentBinding is the state of a binding as the other hosts know it.
 type sentBinding struct {
-	peer    netip.AddrPort
+	peer    netip.AddrPort // the backend to which the client is tied
 	expires time.Time
 }
 
@@ -77,6 +77,7 @@ func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[con
 		known := previouslySent[b.Key] // what the other hosts know; the zero value for a new binding
 		remaining := time.Duration(b.TimeoutSeconds) * time.Second
 		current := sentBinding{peer: b.Backend, expires: now.Add(remaining)}
+		// If the client has been idle, the binding expires when the other hosts expect it to. A clearly later expiry means that it was extended.
 		tolerance := remaining/10 + 2*time.Second // the 2 s allow for rounding
 		wasExtended := known.expires.Sub(now) < remaining-tolerance
 		receivedPeer, wasReceived := received[b.Key]
@@ -97,8 +98,8 @@ func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[con
 func (r *receiver) queueBinding(b conntrack.Flow) {
 	sender := r.host // each receiver handles the records of one other host
 	owner, _ := r.Edge.Owner(b.Service.Addr())
-	ownedByAnotherHost := owner != sender && owner != ""
-	if ownedByAnotherHost && !r.IsSpread(b.Service.Addr()) {
+	senderIsNotOwner := owner != sender && owner != ""
+	if senderIsNotOwner && !r.IsSpread(b.Service.Addr()) {
 		return
 	}
 	r.mu.Lock()

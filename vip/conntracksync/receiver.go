@@ -65,9 +65,9 @@ func (c *Replicator) memberAt(remote net.Addr) string {
 	return ""
 }
 
-// receiveRecords applies the records from one host until the connection fails. It acknowledges each ping (opPing) and each end of a
-// snapshot (opEnd). While other records arrive, it also acknowledges one of them per pingInterval, so that the sender knows that the
-// connection is alive.
+// receiveRecords applies the records from one host until the connection fails. Each record has an operation, such as "add this flow". The
+// function acknowledges each keepalive (opPing) and each end of a full list of flows (opEnd). While other records arrive, it also
+// acknowledges one of them per pingInterval, so that the sender knows that the connection is alive.
 func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
@@ -119,8 +119,8 @@ type receiver struct {
 	*Replicator
 	host  string
 	table *conntrack.Table
-	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot names some service addresses
-	// (opCover), lists all their flows (opPut), and ends with opEnd.
+	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot is a full list of the flows of some
+	// service addresses. It has one opCover for each address, then one opPut for each flow, and ends with opEnd.
 	snapshotAddresses map[netip.Addr]bool // true if the sender owns the address
 	snapshotFlows     map[conntrack.Key]bool
 }
@@ -134,7 +134,8 @@ func (r *receiver) fromOwner(f conntrack.Flow) bool {
 // applyRecord applies one record. Only the owner of a service address may replace or delete its entries. Other hosts may only add
 // entries, because a host that was partitioned can have outdated flows.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
-	// An address that all hosts serve at once has no owner, and follows other rules.
+	// An address that all hosts serve at once has no owner, so its flows follow other rules. opCover and opBind are not about a flow, and are
+	// handled below for every address.
 	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
 		return r.applySpreadRecord(r.table, op, f)
 	}
@@ -163,8 +164,8 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
-		// The snapshot is complete. Delete the local flows of its addresses that it did not list. Flows that cannot move between hosts are
-		// never sent, so their absence means nothing.
+		// The snapshot is complete, so a local flow that it did not list has ended. Delete such a flow if the sender owned its address at the
+		// start of the snapshot, and still does. Keep the flows that cannot move between hosts, because a snapshot never lists them.
 		covered := r.snapshotAddresses
 		listed := r.snapshotFlows
 		r.snapshotAddresses, r.snapshotFlows = nil, nil

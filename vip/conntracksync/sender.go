@@ -189,8 +189,9 @@ func (s *sender) deleteCopiesOfEndedFlow(change conntrack.Change, f conntrack.Fl
 	_, copied := s.copyExpiry[f.Key]
 	delete(s.pending, f.Key)
 	delete(s.copyExpiry, f.Key)
-	// A flow can have copies that this host has never sent. For example, host A sends a copy to B and C, and then the address moves
-	// to B. When the connection closes, B must delete the copy on C.
+	// A flow can have copies that this host has never sent, because it has inherited the flow. For example, host A sends a copy to B and C,
+	// and then the address moves to B. When the connection closes, B must delete the copy on C. A flow that was still pending began on this
+	// host, so it is not inherited.
 	mayBeInherited := !wasPending && change == conntrack.Closed
 	mayHaveCopies := copied || mayBeInherited
 	if mayHaveCopies && s.shouldReplicate(f) {
@@ -206,7 +207,8 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	}
 	// While a TCP connection has unacknowledged data, the kernel gives its entry a timeout of only five minutes. That is common for a busy
 	// connection. Once the data is acknowledged, the entry gets its long timeout back, and the connection may then be idle for hours. The copy
-	// must last as long. So a timeout of more than four minutes is raised to at least a day.
+	// must last as long, so its timeout is raised to at least a day. The threshold is four minutes, because the five minutes have already
+	// begun to count down.
 	const day = 24 * 60 * 60
 	const nearlyFiveMinutes = 4 * 60
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {

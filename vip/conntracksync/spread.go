@@ -26,8 +26,8 @@ import (
 //   - opPut adds or renews a copy, and opDelete removes it.
 //   - opFIN tells the home about a FIN, and opClosed tells it that the connection has ended.
 //
-// The Replicator holds this host's replication state. The sender is its goroutine that watches the local conntrack table. A link is the
-// connection to one other host.
+// The Replicator holds this host's replication state. The sender is its goroutine that watches the local conntrack table. It reacts to the
+// kernel's events, and also "sweeps" the table periodically, by listing all flows. A link is the connection to one other host.
 
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
@@ -57,7 +57,7 @@ type spreadEntry struct {
 }
 
 // find returns the entry of a flow. It returns false if there is none. It also returns false if the entry has a different NAT source port
-// than the flow (f.Source), because the entry then belongs to another connection from the same client port.
+// than the flow (f.Source), because the entry then belongs to an earlier or later connection from the same client port.
 func (r *spreadRegistry) find(f conntrack.Flow) (spreadEntry, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,8 +82,8 @@ func (r *spreadRegistry) markClosing(f conntrack.Flow, now time.Time) {
 	}
 }
 
-// prune removes the flows that were missing from a listing of the conntrack table, except for very recent ones. It returns the removed
-// flows that were not known to be closing.
+// prune removes the flows that were missing from a listing of the conntrack table, except for those that were registered too recently to be
+// listed. It returns the removed flows that were not known to be closing.
 func (r *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.Time) (open []conntrack.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,8 +265,8 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 			_ = s.table.Renew(f) // fails if the connection has just ended
 		}
 	}
-	// A flow leaves the listing at its first FIN. If no event has reported that FIN, and the flow is in one of TCP's closing states, report it
-	// here.
+	// The listing has only flows without a FIN. So a registered flow that is missing from it, and is not marked as closing, may have seen a
+	// FIN whose event was lost. If its TCP state confirms that (the closing states follow Established), hand it over now.
 	for _, key := range s.spreadFlows.prune(listed, now) {
 		if f, found := s.table.Find(key); found && f.HasHeadgateMark && f.State > conntrack.Established {
 			s.handOverToHome(f, now)
@@ -302,10 +302,11 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	return localTimeLeft < min(localRenewalThreshold(f), copiesTimeLeft)
 }
 
-// isUnusedCopyFromBeforeRestart examines a flow that is not in the registry. After a restart of this process, the registry is empty, while
-// the kernel still has the copies from other hosts. Such a copy can be recognized by its timeout. If it has seen no packet, it still counts
-// down from spreadLifetime. The first packet would have replaced that with one of the kernel's own timeouts. A flow whose home is this host
-// is never treated as such a copy.
+// isUnusedCopyFromBeforeRestart reports whether a flow that is not in the registry is another host's flow, of which this host has seen no
+// packet. Such copies stay in the kernel when this process restarts with an empty registry.
+//
+// The timeout reveals them. An unused copy still counts down from spreadLifetime, whereas the first packet would have replaced that with
+// one of the kernel's own timeouts, such as unacknowledgedTimeout. A flow whose home is this host is never treated as such a copy.
 func (s *sender) isUnusedCopyFromBeforeRestart(f conntrack.Flow) bool {
 	hasTimeoutOfCopy := timeoutOf(f) > unacknowledgedTimeout && timeoutOf(f) <= spreadLifetime
 	return hasTimeoutOfCopy && s.HomeOfPort(f.Source.Port()) != s.Host

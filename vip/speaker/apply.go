@@ -19,7 +19,7 @@ import (
 // host owns it and responds to ARP for it, rather than announcing it by BGP.
 func (m *machine) reconcileKernelAddresses(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
-		return // just started: keep the previous process's addresses until it is clear who owns them
+		return // This process has just started. Keep the previous process's addresses until it is clear who owns them.
 	}
 	// If the kernel refuses one address of a VIP, the first call gives that VIP up. The second call then removes the VIP's other addresses.
 	// Otherwise the second call finds nothing to do.
@@ -275,7 +275,8 @@ func (m *machine) buildMessage(now time.Time) *message {
 		MACAddresses: m.publishedMACAddresses(),
 	}
 	for _, vip := range m.vipStates {
-		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
+		// This host also lowers a VIP's priority if its configuration does not match the group's, for example because it reads another cluster.
+		// Set Impeded in that case too, because a member that understands grades takes the lowest priority for "down" only with that flag.
 		isMismatched := vip.priorityLowered && m.mismatchesGroup()
 		if vip.impeded || isMismatched {
 			msg.Impeded = true

@@ -64,7 +64,8 @@ type bgpState struct {
 	lingerUntil         time.Time // the VIP is still announced until this time after a handover
 	withdrawnAt         time.Time // when this host last withdrew addresses of the VIP
 
-	joiningSince       time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
+	// The next three fields matter in the mode ByAll, in which a host joins and leaves the set of hosts that announce the VIP.
+	joiningSince       time.Time // when this host told the others that it is about to announce the VIP; zero if it is not about to
 	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
 	withdrawnForHealth bool      // the VIP was withdrawn because of this host's health, and has not been announced since
 	servers            []Server  // the list that was last passed to Config.OnServersChange; must not be modified
@@ -120,7 +121,7 @@ func (m *machine) bgpObstacle(vip *vipState) string {
 	}
 	// There is no BGP session, for example because the router restarts. Giving the VIP up only helps if another host can take it.
 	// Otherwise keep it, so that the router gets the route back as soon as the session returns.
-	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0
+	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0 // no other host is configured or known
 	if runsAlone {
 		return ""
 	}
@@ -153,13 +154,13 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case vip.state != Active && !now.Before(vip.bgp.lingerUntil):
 		// This host neither serves the VIP (the state Active) nor has just handed it over.
 		return announceNone
-	case m.healthFor(vip).Ready:
+	case m.healthFor(vip).Ready: // the proxy is ready, or the VIP needs no proxy
 		return announceAll
 	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
 		// The proxy is only unresponsive, and no host with a ready proxy announces the VIP.
 		return announceAll
 	case m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly:
-		// The proxy cannot serve, but the host itself still may, so keep the addresses that the kernel forwards.
+		// The proxy cannot serve. Unless the whole host is forbidden to serve (MustNotServe), keep the addresses that the kernel forwards.
 		return announceKernelOnly
 	}
 	return announceNone

@@ -24,7 +24,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		}
 	}
 	switch {
-	case len(vip.Addresses) == 0: // new addresses are used only after a probe has shown that they are free
+	case len(vip.Addresses) == 0: // all its addresses were added at run time, and no probe has shown yet that any of them is free
 		return "none of its addresses is known to be free"
 	case vip.releasedByAdmin:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
@@ -62,11 +62,10 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 	return list
 }
 
-// setLevels sets the Level of each candidate to the number of ready hosts that are healthier or have a newer configuration, so 0 is
-// the best level. hosts[i] describes candidates[i].
+// setLevels ranks the candidates by how well they would serve. It sets each candidate's Level to the number of ready hosts that are
+// healthier or have a newer configuration, so 0 is the best. hosts[i] describes candidates[i], and hosts[0] is this host.
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
-	// Do not confuse the candidate's Level with served.Host.Level, which rates only the host's health, and is 0 for a healthy host. A
-	// served.Host's State describes its configuration. hosts[0] is this host.
+	// served.Host has a Level too, but that rates only the host's own health, and is 0 for a healthy host. State describes its configuration.
 	isUnhealthyOrDiffers := func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }
 	if !slices.ContainsFunc(hosts, isUnhealthyOrDiffers) {
 		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0
@@ -81,8 +80,8 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	}
 }
 
-// ownCandidate returns this host as a candidate. An obstacle makes it not ready only if it does not own the VIP yet. For an owner (the
-// state Active), obstacles are handled elsewhere.
+// ownCandidate returns this host as a candidate. An obstacle makes it not ready only if it does not own the VIP yet. If it is the owner
+// (the state Active), decideActive deals with an obstacle by giving the VIP up or handing it over.
 func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
 	ready := m.healthFor(vip).Ready
 	if ready && vip.state != Active {

@@ -132,8 +132,8 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 	return false
 }
 
-// mayStillTake ends the probing by clearing vip.takeoverProbe. It reports whether this host may still take the VIP, because the situation
-// may have changed during the probe.
+// mayStillTake reports whether this host may take the VIP after a probe has found it free. The situation may have changed during the probe,
+// so the conditions are checked again. The function also ends the probing, by clearing vip.takeoverProbe.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	liveOwner, _ := m.strongestLiveOwner(vip)
 	_, isCandidate := m.claimDelay(vip, now)
@@ -269,9 +269,10 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	vip.nextProbe = now.Add(minProbeBackoff)
 }
 
-// winsConflict reports whether this host keeps a VIP for which another machine responds. If that machine is a member that is configured for
-// the VIP, this host keeps the VIP only if it can serve and has the better rank. If the machine is unknown (peer is nil), this host keeps
-// the VIP as long as it can serve. Otherwise it gives way, because the machine may be a member whose heartbeats have never arrived.
+// winsConflict reports whether this host keeps a VIP for which another machine responds:
+//   - Against a member that is configured for the VIP, this host keeps it only if it can serve and has the better rank.
+//   - Against an unknown machine (peer is nil), this host keeps it as long as it can serve. If it cannot, it gives way, because the
+//     machine may be a member whose heartbeats have never arrived.
 func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peer == nil {
 		return m.healthFor(vip).Ready

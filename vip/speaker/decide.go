@@ -49,7 +49,8 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 	} else {
 		vip.conflictSince = time.Time{} // There is no conflict with a rival.
 	}
-	// An obstacle, such as a link that is down, ends the ownership at once. Only a release by the administrator gets an orderly handover.
+	// An obstacle, such as a link that is down, ends the ownership at once. A release by the administrator counts as an obstacle too, but the
+	// VIP still works then, so the code below hands it over in an orderly way.
 	if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
@@ -92,10 +93,11 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	case rivalEntry.Term == vip.term && rivalRanksFirst:
 		return LowerRank
 	}
-	// From here on, the rival is the one that should give up. While this host waits for that, markContested makes it repeat its announcements.
+	// From here on, the rival is the one that should give up. While this host waits for that, it repeats its announcements (markContested), so
+	// that the neighbours keep sending the traffic here.
 	if m.healthFor(vip).Ready && !rival.readyFor(rivalEntry) {
 		vip.markContested(now, contestedAnnounceInterval)
-		return "" // the rival cannot serve, so it will give up once it sees this host respond for the VIP
+		return "" // the rival cannot serve, so this host never gives way; the rival gives up once it sees this host respond for the VIP
 	}
 	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
 		vip.conflictSince = now
@@ -240,8 +242,9 @@ func isReadyCandidate(candidates []election.Candidate, host election.Host) bool 
 
 // giveUp ends this host's ownership of a VIP.
 func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
-	// If no member has taken the VIP, record that the VIP is free, so that it can be taken again without a probe. Do not record that if this
-	// process has not run for a while (Stalled), or if its link was down: a member may then have taken the VIP unnoticed.
+	// Record the release, so that this host can take the VIP again without a probe. That is safe only if no member can have the VIP. A member
+	// may have it if c names one as the next owner, or if this host may have missed a takeover, because its process did not run (Stalled) or
+	// its link was down.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
@@ -311,7 +314,7 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	}
 	free := m.assessVacancy(vip, now)       // says why the VIP has no owner, and whether a probe is needed
 	if !free.needsProbe || vip.Mode.BGP() { // a BGP VIP cannot be probed, and two owners do no harm to it
-		if !m.isMemberAdopting(vip, now) {
+		if !m.isMemberAdopting(vip, now) { // a member that has just restarted with the VIP in its kernel goes first
 			m.takeOwnership(vip, now, free.stateChange)
 		}
 		return
@@ -322,7 +325,7 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	switch {
 	case foundFree:
 		m.takeOwnership(vip, now, free.stateChange)
-	case m.claimedByOther(vip, now):
+	case m.claimedByOther(vip, now): // another host goes first, so forget this host's probe, and thereby ignore its result
 		vip.takeoverProbe = runningProbe{}
 	case !vip.takeoverProbe.awaitsResult() && !now.Before(vip.nextProbe):
 		vip.takeoverProbe = m.startProbe(vip)
@@ -371,12 +374,12 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	switch {
 	case owner == nil:
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true}
-	case ownerEntry.Term < highestTerm: // a later owner may still have it
+	case ownerEntry.Term < highestTerm: // the VIP has changed owner since this member had it, and the unknown later owner may still have it
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
 	// The old owner's kernel responds until the lifetime of its addresses ends. That lifetime is normally short. But an owner that is cut off
-	// from the group switches to the long lifetime, and cannot tell the other hosts. So assume the long lifetime, unless the owner is known to
-	// have crashed, and its last heartbeat reported the short one.
+	// from the group switches to the long lifetime, and cannot tell the other hosts. So assume the short lifetime only if the owner is known
+	// to have crashed, and its last heartbeat has reported the short one.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime

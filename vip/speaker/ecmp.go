@@ -17,8 +17,9 @@ const (
 	leaveDelay = 100 * time.Millisecond
 )
 
-// serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. A host's tier
-// stays the same whether or not the host announces the VIP, so two hosts never keep yielding to each other.
+// serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. For example, a
+// drained host withdraws the VIP if a host in service announces it, but keeps announcing it if all other hosts are drained too. The tier
+// does not depend on who announces the VIP, so two hosts never keep yielding to each other.
 type serviceTier int
 
 const (
@@ -61,8 +62,8 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 // other withdrawal is immediate.
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
-		// Track for how long other hosts have been healthier than this one; bestVerdict compares the best announcing host with this host.
-		// yieldsToHealthier, which is called below, becomes true once that has lasted long enough.
+		// Update the timers that measure how long another announcing host has been healthier than this one. checkWithdrawal asks for a withdrawal
+		// once that has lasted long enough.
 		m.updateHandoverTimers(vip, m.buildECMPView(vip).bestVerdict, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
@@ -129,6 +130,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 	if vip.bgp.joiningSince.IsZero() {
 		vip.bgp.joiningSince = now
 	}
+	// Give notice only if some other ready host announces the VIP. Otherwise clients are waiting for this host.
 	if m.isAnnouncedAbove(vip, tierNotReady) && now.Sub(vip.bgp.joiningSince) < joinDelay {
 		return
 	}

@@ -82,11 +82,11 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 		m.logGradeChange(assessment)
 	}
 	r := &m.recovery
-	// Note whether the fault has lasted long enough to move VIPs. Then record the start or the end of a fault. The grade Current is the
-	// healthy one.
+	// If the fault has lasted as long as the handover delay of the previous grade, VIPs may have moved because of it.
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
 		r.causedHandover = true
 	}
+	// Record the start or the end of a fault. The grade Current is the healthy one.
 	switch {
 	case assessment.IsFault() && r.faultSince.IsZero():
 		r.faultSince = now
@@ -165,9 +165,9 @@ func (m *member) assessment() grade.Assessment {
 	return m.grade
 }
 
-// degradedReason explains why this host's grade is worse than current, or returns "". There is one special case. This process may
-// deliberately run without the headgate daemon. So if a missing daemon is the only cause, it is reported only if some live member has the
-// grade current, which shows that the group does use daemons.
+// degradedReason explains why this host's grade is worse than current, or returns "". A missing daemon is a special case, because a group
+// may deliberately run only the VIP process. If that is the only cause, it is reported only if some live member has the grade current, and
+// so must have a daemon.
 func (m *machine) degradedReason() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
@@ -195,8 +195,9 @@ func (m *machine) level(vip *vipState) int {
 // levelOf returns a member's health level for the VIP that the entry e describes.
 func (m *machine) levelOf(peer *member, e *entry) int {
 	sendsGrade := peer.lastMessage.HasGrade // false for an older release
-	// An older release signals that it is down by publishing the lowest priority. A newer release sends a grade, but that grade applies to the
-	// whole host. So it uses the lowest priority to mark a single VIP as impeded, and then also sets the flag Impeded.
+	// The lowest priority means "down for this VIP" in two cases. An older release has no other way to say that it is down. A newer release
+	// sends a grade, but only one for the whole host, so it marks a single impeded VIP with the lowest priority, and sets the flag Impeded. In
+	// any other message, the lowest priority says nothing about health.
 	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
 	if signalsByPriority && e.Priority == election.MinPriority {
 		return grade.Down.Level()
@@ -212,9 +213,8 @@ func (m *machine) levelOf(peer *member, e *entry) int {
 	return min(m.grade.Grade.Level(), grade.Stale.Level())
 }
 
-// lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
-// understand, and it keeps them from handing the VIP to this host. Except for an impeded VIP, the signal is only sent if some member runs
-// such a release.
+// lowersPriority reports whether this host publishes the lowest priority for the VIP. It always does so for an impeded VIP. Otherwise, it
+// does so only to keep a member with an older release from handing the VIP to this host, because such a member ignores the grade.
 func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	if vip.impeded {
 		return true
@@ -237,7 +237,8 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
-		// The member runs an older release. If this host is merely unwilling, it stays available to a member that is itself down.
+		// The member runs an older release. A host that is down always lowers its priority. A host that is merely unwilling does not if the
+		// member is down, because it then still serves better than the member.
 		memberIsDown := e.Priority == election.MinPriority
 		leavesToMember := unwillingBackup && !memberIsDown
 		if isDown || leavesToMember {

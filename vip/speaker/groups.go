@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// The Speaker decides which virtual IPs this host owns, and announces them. Its state machine (type machine) runs in one goroutine,
-// and has a vipState for each VIP. That state is Active if this host owns the VIP, and Backup if it does not. A "configured" VIP comes
-// from headgate.yaml. This file handles the other kind, the address groups.
+// The Speaker decides which virtual IPs this host owns, and announces them. Its state machine (type machine) runs in one goroutine, and has
+// a vipState for each VIP. That state is Active if this host owns the VIP, and Backup if it does not. A "configured" VIP comes from
+// headgate.yaml. This file handles the other kind, the address groups. Here, "group" always means a group of addresses, and not of hosts.
 
 // addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
 // together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
@@ -41,8 +41,8 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	})
 }
 
-// mergeIntoVIPs handles groups that have the name of a configured VIP: it appends their addresses to that VIP. It returns all
-// configured VIPs, and the remaining groups.
+// mergeIntoVIPs appends the addresses of each group to the configured VIP of the same name, if there is one. It returns all configured
+// VIPs, and the groups that have no such VIP.
 func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
 	extended = slices.Clone(vips)
 	for _, g := range groups {
@@ -124,8 +124,8 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip := newVIPState(spec)
 	vip.group = &addressGroup{}
 	vip.since = now
-	// The machine may already know two things about this name. The VIP is "impeded" if this host cannot fully serve it. And a previous
-	// process may have left connections to the VIP, which may finish until the drain deadline.
+	// The configuration may have mentioned this name before the group existed. It may mark the VIP as "impeded", which means that this host
+	// cannot fully serve it. It may also say until when the connections that a previous process has left may finish.
 	vip.impeded = slices.Contains(m.ImpededVIPs, spec.Name)
 	vip.drainUntil = m.DrainDeadlines[spec.Name]
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
@@ -185,7 +185,8 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 	m.launchProbe(probe{token: m.lastProbeID, vip: vip.id, addresses: pending})
 }
 
-// handlePendingProbe admits each probed address unless the probe has failed or an unknown machine has responded.
+// handlePendingProbe handles the result of probeNewAddresses. It admits each pending address, unless the probe of that address has failed
+// or an unknown machine has responded for it.
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
@@ -206,8 +207,8 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	}
 }
 
-// excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which came
-// from this host or from the other hosts of its group.
+// excludeOccupied marks the addresses for which an unknown machine has responded as pending, which takes them out of vip.Addresses. It
+// returns the remaining responses, which came from this host or from the other edge hosts.
 func (m *machine) excludeOccupied(vip *vipState, result probeResult) []probeResponse {
 	var fromKnownHosts []probeResponse
 	for _, response := range result.responses {

@@ -78,14 +78,14 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte) {
 	// The heartbeat carries no new state.
 	if len(encoded) == 0 || bytes.Equal(encoded, peer.encoded) {
-		if len(encoded) == 0 && !peer.alive && peer.crashed {
-			// The member has restarted after a crash, so the state of its previous process no longer applies.
+		if len(encoded) == 0 && !peer.alive && peer.crashed { // a heartbeat from a crashed member comes from its next process
+			// That process has published nothing yet, and the state of the previous process no longer applies.
 			peer.lastMessage = nil
 			peer.encoded = nil
 		}
 		revived := !peer.alive
 		peer.markAlive(now)
-		// The member was wrongly declared dead. Process its unchanged state again, because markDead has cleared the timers derived from it.
+		// If the member was declared dead by mistake, process its unchanged state again, because markDead has cleared the timers derived from it.
 		if revived && peer.lastMessage != nil {
 			// The state is passed as its own predecessor, so no claim counts as changed. The call only updates the highest term.
 			m.handleClaimChanges(now, peer, peer.lastMessage)
@@ -119,8 +119,9 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 	}
 }
 
-// handleClaimChanges compares a member's state with its old state, and reacts if the member has given up a VIP or is adopting one. A
-// member adopts a VIP that is still in its kernel after a restart. A term is a counter that rises with each change of owner.
+// handleClaimChanges compares a member's state with its old state, and reacts if the member has given up a VIP or is adopting one. A member
+// adopts a VIP that is still in its kernel after a restart. The function also tracks the highest term, a counter that rises with each
+// change of owner.
 func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) {
 	for _, vip := range m.vipStates {
 		before := old.find(vip.id)
@@ -129,7 +130,8 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 			continue
 		}
 		gaveUp := before != nil && before.Claim == claimActive && after.Claim != claimActive
-		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP.
+		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP. An owner that is
+		// adopting the VIP has only restarted, and still has the address.
 		if gaveUp && after.Claim != claimAdopting && before.Term >= vip.highestTerm() {
 			vip.lastRelease = releaseNotice{term: before.Term, at: now, host: peer.host}
 		}
@@ -138,10 +140,12 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		abandonedAdoption := wasAdopting && after.Claim == claimNone
 		switch {
 		case vip.state != Active: // Nothing more to do, because only the owner announces the VIP.
-		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
+		case after.Claim == claimAdopting && !wasAdopting:
+			// Both hosts have the address, and the member's previous process may have announced it. So repeat this host's announcements until the
+			// address has expired on the member.
 			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		case gaveUp || abandonedAdoption:
-			// The member has removed the address, so the announcements need not continue until it expires there.
+			// The member has removed the address, but neighbours may still send traffic to it. One series of announcements corrects that.
 			const noRemainingLifetime = 0
 			vip.scheduleAnnouncements(now, noRemainingLifetime)
 		}

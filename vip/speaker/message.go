@@ -25,7 +25,8 @@ const (
 	MaxVIPs = 64
 	// MaxHosts is the size of the largest supported group.
 	MaxHosts = 16
-	// maxSuccessors is how many different hosts one message can offer VIPs to. An entry has four bits to refer to a successor.
+	// maxSuccessors is how many different successors one message can name. A successor is a host to which the sender offers one of its VIPs.
+	// The entry for a VIP has four bits to refer to its successor.
 	maxSuccessors = MaxHosts - 1
 	// maxMACAddresses is how many of its MAC addresses a host reports. Other hosts use them to recognize its ARP and NDP packets.
 	maxMACAddresses = 8
@@ -78,8 +79,8 @@ type message struct {
 	Draining     bool   // the administrator wants the host to hand its VIPs over
 	Leaving      bool   // the process is shutting down
 	LongLifetime bool   // the host's addresses expire after Timing.LongLifetime
-	SupportsRing bool   // the host's version of headgate can pass packets of other hosts' connections on to the next host in a ring
-	RingEnabled  bool   // that forwarding is enabled
+	SupportsRing bool   // the host's release can forward the packets of a moved VIP to the host that still has their connection
+	RingEnabled  bool   // the host takes part in that forwarding, which is called the ring
 	MACAddresses []net.HardwareAddr
 	Entries      []entry
 	Requests     []moveRequest
@@ -177,9 +178,9 @@ func summaryOf(records []moveRequest) served.Summary {
 	return s
 }
 
-// addRecord stores a decoded record in m. A real move request is appended to m.Requests. Every extension record is read as the grade, even
-// the six that hold LoadedConfig. Those six put wrong values into the grade's fields for a moment, but the real grade record comes last,
-// and overwrites them. decode reads LoadedConfig separately.
+// addRecord stores a decoded record in m. A real move request is appended to m.Requests. Any extension record is stored as the grade. That
+// is wrong for the six records of LoadedConfig, but does no harm: the real grade record comes last, and overwrites their values. decode
+// reads LoadedConfig separately.
 func (m *message) addRecord(r moveRequest) {
 	if r.VIP != reservedVIPID {
 		m.Requests = append(m.Requests, r)

@@ -47,10 +47,10 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// Some hosts send probes to the cluster's nodes, and report a fault if they cannot reach them. A member that sends no probes would not
-	// notice that fault, so it may only seem better than this host. Suppose that this host A is slightly impaired, B sends no probes, and C
-	// reports that it cannot reach the nodes. B may have the same fault as C. Also, the VIP could circle forever: A would give it to B, B to
-	// C, and C back to A. So the verdict is lowered to Preferred, which causes no move.
+	// A member that does not probe the cluster's nodes cannot notice that it fails to reach them, so it may only seem better than this host.
+	// That matters once some member reports unreachable nodes. Suppose that this host A is slightly impaired, B sends no probes, and C cannot
+	// reach the nodes. B may have the same fault as C. The VIP could also circle forever: A would give it to B, B to C, and C back to A. So
+	// the verdict about B is lowered to Preferred, which causes no move.
 	//
 	// The verdict is not lowered if this host's configuration does not match its group, because almost any other host then serves better.
 	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
@@ -131,8 +131,9 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	// A VIP is pinned after the administrator has moved it here. The pin holds until this host's health becomes worse than the best
-	// level that it has had since then. A lower level is better.
+	// A VIP is pinned after the administrator has moved it here. pinnedLevel is the best (lowest) health level that this host has had since
+	// then, and the pin holds while the host stays at that level. For example, a VIP that was moved to an impaired host stays there. But if
+	// that host recovers and then becomes impaired again, the VIP may move.
 	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
 	pinHolds := vip.pinned && m.level(vip) == vip.pinnedLevel
 	currentOwner := m.Host
@@ -194,9 +195,9 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 	return rated
 }
 
-// mayPreempt reports whether a member that serves no worse than this host may take the VIP because of its priority. level is the member's
-// health level. It must be 0 (healthy), so that a VIP never moves between faulty hosts. The member must also not have set HoldsBack, which
-// it does while it is preparing or recovering from a fault.
+// mayPreempt reports whether a member that serves no worse than this host may take the VIP because of its priority. The member must not
+// have set HoldsBack, as it does while it is preparing or recovering from a fault. Its health level must be 0 (healthy), so that priorities
+// never move a VIP between faulty hosts. The only exception is a pair of hosts that both run without a daemon.
 func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
 	if vip.impeded || peer.lastMessage.HoldsBack {
 		return false
@@ -217,7 +218,7 @@ func (m *machine) bothWithoutDaemon(peer *member) bool {
 type ecmpView struct {
 	hosts                int // the hosts that could announce the VIP, including this host
 	rankedAhead          int // the members that are healthier, or equally healthy with a name that sorts first
-	announcingAndNoWorse int // the members that announce the VIP and serve at least as well as this host
+	announcingAndNoWorse int // the announcing members that serve at least as well as this host, unless both lack a daemon
 	announcing           int // the members that announce the VIP
 	// bestVerdict is the highest verdict about a host that announces the VIP.
 	bestVerdict served.Verdict
@@ -245,8 +246,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.announcingAndNoWorse++
 		}
-		// This host may serve worse than the member in three cases: their configurations are not comparable, the member is better for a reason
-		// other than a partial fault of this host, or this host has not compared their configurations yet.
+		// Note whether this host may serve worse than the member. A partial fault such as a full disk (LessImpaired) does not count here, because
+		// it is handled after the loop.
 		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
 		notComparedYet := hasUncheckedConfig(m.loadedConfig, peer.lastMessage.LoadedConfig)
 		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
@@ -257,9 +258,9 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			view.bestVerdict = max(view.bestVerdict, verdict)
 		}
 	}
-	// Hosts with a partial fault may withdraw, but at least half of the hosts must go on announcing the VIP. Suppose that the disks of three
-	// of four hosts are full. All hosts rank each other in the same order. Only the last two in that order withdraw, and only while the first
-	// two announce the VIP.
+	// A host with a partial fault may withdraw, but only if at least half of the hosts go on announcing the VIP. Otherwise its verdict is
+	// reset to Equal, so that it stays. Suppose that the disks of three of four hosts are full. All hosts agree on one ranking. Only the last
+	// two in that ranking withdraw, and only while the first two announce the VIP.
 	canBeSpared := view.rankedAhead >= view.half() && view.announcingAndNoWorse >= view.half()
 	if view.bestVerdict == served.LessImpaired && !canBeSpared {
 		view.bestVerdict = served.Equal
@@ -286,8 +287,8 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	if view.announcing > 0 && m.mismatchesGroup() {
 		return true
 	}
-	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
-	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
+	// This host may have an older configuration than the others if it is recovering, starting or still faulty, even if their health level is
+	// no better. So it stays out, as long as at least half of the hosts announce the VIP and serve at least as well.
 	stillFaulty := vip.bgp.withdrawnForHealth && m.level(vip) > 0
 	mayBeOutdated := m.isReluctantToTakeVIPs(now) || m.isBooting() || stillFaulty
 	return mayBeOutdated && view.announcingAndNoWorse >= view.half()

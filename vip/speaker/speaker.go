@@ -114,14 +114,16 @@ type Health struct {
 	Reason string        // human-readable: why the proxy is not ready, or which configuration it serves
 }
 
-// NotReadyCause is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
+// NotReadyCause is why a proxy is not ready. If another host can serve the VIP, the VIP moves there whatever the cause. The comments below
+// say what happens if no live host can serve it.
 type NotReadyCause int
 
 // The reasons why a proxy is not ready.
 const (
 	// MustNotServe means that this host is forbidden to serve. It gives the VIP up in any case.
 	MustNotServe NotReadyCause = iota
-	// ProxyDead means that the proxy is down. This host keeps the VIP, unless a member whose heartbeats do not arrive might serve it.
+	// ProxyDead means that the proxy is down. This host keeps the VIP, unless a member is silent: that member may be healthy and only cut off,
+	// so this host gives the VIP up.
 	ProxyDead
 	// ProxyUnresponsive means that the proxy's health check times out. The proxy may only be busy, so this host keeps the VIP.
 	ProxyUnresponsive
@@ -152,8 +154,8 @@ type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
 	// AddressGroups are VIPs whose addresses SetGroups can change at run time. Here, "group" means a group of addresses, and not of hosts.
-	// Address groups count towards MaxVIPs. An address group that has the same name as an entry in VIPs is not elected separately, but adds
-	// routed addresses to that VIP.
+	// Address groups count towards MaxVIPs, with one exception. If an address group has the same name as an entry in VIPs, its addresses are
+	// added to that VIP as Routed addresses, and move with it.
 	AddressGroups []VIP
 	// ImpededVIPs names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	ImpededVIPs []string

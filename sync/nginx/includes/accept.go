@@ -47,25 +47,26 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	if len(onDisk) == 0 || v.Validate(ctx, onDisk) == nil {
 		return Result{Files: onDisk, LastGood: onDisk, Refused: refused}
 	}
-	// Some file is invalid. Start from the last good set, if nginx still accepts it, and then try the changes one by one.
+	// Some file is invalid. Find a set that nginx accepts, normally the last good set, and then try the changes one by one.
 	accepted := lastGood
 	if err := v.Validate(ctx, lastGood); err != nil {
 		if len(lastGood) == 0 || v.Validate(ctx, nil) != nil {
-			// The test fails even without any file, so it says nothing about the files. Keep the old files, which may restrict access.
+			// nginx rejects the configuration even without any of the files, so the test says nothing about them. Keep the last good versions, which
+			// may restrict access.
 			return Result{
 				Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", v.Dir, err)),
 			}
 		}
-		accepted = nil // the old files are now invalid too, for example because a module was removed
+		accepted = nil // the last good set has become invalid, for example because a module was removed, so start from no files
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, onDisk))
-	// If the last good set was rejected as a whole, accepted lacks each file whose current version is invalid. Try the last good versions of
-	// those files one by one, because they may still work.
+	// If we had to start from no files, a file whose current version is invalid is now missing. Its last good version may still work, so try
+	// that.
 	accepted, _ = v.applyChanges(ctx, accepted, withoutAcceptedVersion(lastGood, onDisk, accepted))
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
 	unusable := withoutAcceptedVersion(lastGood, onDisk, accepted)
 	for _, file := range unusable {
-		replacement, effect, needed := fallbackFor(file)
+		replacement, effect, needed := fallbackFor(file) // a replacement is needed if the file restricts access
 		if needed {
 			result.Files = result.Files.with(replacement)
 		}
