@@ -237,8 +237,9 @@ function _M.new(context, deps)
         local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
         if not maybe_ambiguous then
             local is_suspicious_path = not is_plain_path or guard_loose_paths
-            if not is_suspicious_path and route.needs_captures then -- the route has a rewrite or filters
-            -- Even a plain path can become dangerous. A rewrite of "/files(.*)" to "/public/$1" would turn "/files.." into "/public/..".
+            -- Even a plain path can become dangerous on a route with a rewrite or filters (needs_captures). For example, a rewrite of
+            -- "/files(.*)" to "/public/$1" would turn "/files.." into "/public/..".
+            if not is_suspicious_path and route.needs_captures then
                 is_suspicious_path = path:find("..", 1, true)
             end
             -- ambiguity.has_stricter_path reports whether any other path of the host needs other checks than this route.
