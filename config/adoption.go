@@ -23,8 +23,11 @@ type Gateway struct {
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
-// Replaced names an access rule of another gateway product, such as a Traefik Middleware, that a headgate policy replaces. Exactly one
-// of Object and Annotation is set. Fingerprint is a hash of the rule, with which headgate notices if somebody changes it later.
+// Replaced names an access rule of another gateway product, such as a Traefik Middleware, that a headgate policy replaces. Exactly one of
+// Object and Annotation is set.
+//
+// Fingerprint is a hash of the rule as the administrator has confirmed it. If somebody changes the rule later, for example by narrowing its
+// allow-list, the policy may admit too many clients. The fingerprint then differs, and the routes fail closed.
 type Replaced struct {
 	Object      string `mapstructure:"object" yaml:"object,omitempty" json:"Object"`
 	Annotation  string `mapstructure:"annotation" yaml:"annotation,omitempty" json:"Annotation"`
@@ -41,9 +44,10 @@ func (c Config) Adopting() bool {
 func (c Config) ReadsForeignFilters() bool {
 	// A DefaultPolicy is an entry of a policies list in headgate.yaml. It attaches a headgate policy to routes without editing them.
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
+	// A class in shadow mode is still served by its previous controller too.
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	// The key followOldGateway makes migrated routes fail closed if somebody changes their access rules in the old gateway, and headgate
-	// cannot follow the change.
+	// With followOldGateway, headgate keeps watching the product that it was migrated from. Migrated routes fail closed if somebody changes
+	// their access rules there in a way that headgate cannot follow.
 	if c.FollowOldGateway || len(c.Gateways) > 0 {
 		return true
 	}
@@ -86,8 +90,8 @@ func (v *checker) validateGateways(c *Config) {
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // a VIP or the address of a listener is valid
-			// Any other address would have to come from a load balancer pool, so it is an error if there is no pool. It is also an error in shadow
-			// mode: a pool's address is only served once it is in the Gateway's status, which headgate does not write in that mode.
+			// Any other address must come from a load balancer pool, so it is an error if there is no pool. In shadow mode, even a pool does not
+			// help. An address from a pool is only served once it is in the Gateway's status, and in that mode headgate writes no status.
 			case g.Shadow || !c.LoadBalancer.Enabled():
 				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
@@ -104,7 +108,8 @@ func (c Config) Publishes(a netip.Addr) bool {
 	})
 }
 
-// ExposesIngresses reports whether an address of the Gateway also serves the Ingresses, although they are not published there.
+// ExposesIngresses reports whether clients can also reach the Ingresses at an address of the Gateway, although the status of the Ingresses
+// does not list that address.
 func (c Config) ExposesIngresses(g Gateway) bool {
 	return !g.Exclusive && slices.ContainsFunc(g.Addresses, func(a netip.Addr) bool { return c.isOwnAddress(a) && !c.Publishes(a) })
 }
@@ -162,8 +167,8 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 }
 
 // validateReplacedObject checks the field object of a replaces entry. It rejects an object that headgate cannot read, unless the
-// fingerprint check is turned off. Such an object would always look deleted, so its replacement would stay in force however the object
-// changes.
+// fingerprint check is turned off. Such an object would always look deleted, and the routes of a deleted object are served with the
+// replacing policy. So a change of the object would never make them fail closed.
 func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// All objects have a namespace, except for Kong's cluster-wide plugins and for names with "@", such as auth@file, which come from a

@@ -78,7 +78,8 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	if len(c.SettingsConfigMaps()) > 0 {
 		c.Written = l.keysThatAreSet()
 	}
-	// These keys behave differently when they are set explicitly, even to their default value.
+	// For a few keys, writing the default value differs from leaving the key out. For example, headgate extends the default read timeout for a
+	// watch request, but not if the administrator has written "readTimeout: 60s".
 	for _, key := range keysWithExceptions() {
 		if l.isSet(key) {
 			c.MarkExplicit(key)

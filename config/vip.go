@@ -135,7 +135,8 @@ const (
 	SNATHost = "host"
 )
 
-// VIPGroup is a set of addresses that move between hosts together. An unset field inherits its value from the VIP section.
+// VIPGroup is a set of addresses that move between hosts together. It is unrelated to the group of hosts that Gossip defines. An unset
+// field inherits its value from the VIP section.
 type VIPGroup struct {
 	Name         string   `mapstructure:"name" json:"Name"`
 	Addresses    []string `mapstructure:"addresses" json:"Addresses"`
@@ -324,8 +325,9 @@ func (v *checker) validateVIP(c *Config) {
 	v.validateControlPlane(c)
 }
 
-// minKeepFlowsWithHook is the lowest vip.keepFlows that is allowed together with vip.hook. After a move, the old owner of a VIP needs this
-// time to learn that the new owner's hook is still running.
+// minKeepFlowsWithHook is the lowest vip.keepFlows that is allowed together with vip.hook. After a move, the hosting provider keeps sending
+// requests to the old owner until the new owner's hook has succeeded. The old owner needs this much time to learn that the hook is still
+// running, and that it must keep serving.
 const minKeepFlowsWithHook = Duration(10 * time.Second)
 
 func (v *checker) validateVIPHook(c *Config) {
@@ -407,8 +409,8 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 		// Error messages need the VIP's configuration key. Derive it from the position in `all`, which lists the entries of vip.addresses, then
 		// vip.groups, and then the control plane.
 		var key string
-		// addressKey returns the configuration key of the VIP's j-th address. Only a group has several addresses, so the switch below replaces
-		// this function for a group. For the other VIPs, it returns the value that the switch assigns to key.
+		// addressKey returns the configuration key of the VIP's j-th address. A VIP with a single address has no index, so this version just
+		// returns key, which the switch below sets. For an entry of vip.groups, the switch replaces the function.
 		addressKey := func(int) string { return key }
 		interfaceKey := "vip.interface"
 		switch groupIndex := i - len(section.Addresses); {

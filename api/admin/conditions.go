@@ -159,8 +159,8 @@ func (s Status) configConditions() (list health.List) {
 	for _, refused := range s.RefusedIncludes {
 		list.Add(health.DirectivesRefused, "nginx directives are refused: %s", refused)
 	}
-	// Two kinds of files can be missing: files that the other hosts of the group have, and files with nginx directives. Each condition
-	// gives the whole list as the reason for the lower grade.
+	// Two kinds of files can be missing: files that the other hosts of the group have, and files with nginx directives. The health grade has a
+	// single reason for both kinds, and keeps only the first text that it gets for it. So each condition passes the whole list.
 	allMissing := strings.Join(slices.Concat(s.Group.MissingFiles, s.MissingIncludes), ", ")
 	if len(s.MissingIncludes) > 0 {
 		c := health.New(health.DirectivesMissing, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))

@@ -42,7 +42,7 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
-	// Except lists the requests that are exempt from a check. The request's method "exempt" evaluates it in Lua.
+	// Except lists the requests that are exempt from a check. In Lua, a filter tests this with r:exempt.
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
@@ -55,7 +55,8 @@ type Origin struct {
 // Owner says who has attached a policy to a route. The checks of the configuration run first, and those of the route last.
 type Owner uint8
 
-// The numbers must match lua/headgate/route/access.lua. OwnerRoute is the zero value, so it is omitted from the JSON.
+// The numbers must match lua/headgate/route/access.lua, except for OwnerRoute. That is the zero value, so it is omitted from the JSON, and
+// the proxy takes a missing owner to be the route.
 const (
 	OwnerRoute Owner = iota
 	OwnerConfiguration

@@ -64,9 +64,11 @@ type World interface {
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "". The
-	// result protected is true if the Service, or the target of its ExternalName, is also the backend of this path or of a path with access
-	// control. A request that the gateway has denied must not reach such a Service, not even to fetch an error page.
+	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port, for fetching error pages. If there is no such port, it reports a
+	// warning and returns "".
+	//
+	// protected is true if a request that the gateway has denied must not reach the Service, not even for an error page. That is the case if
+	// the Service is the backend of this path, or of any path with access control. For an ExternalName Service, its target counts too.
 	UpstreamOfFirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
@@ -109,10 +111,10 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 	message = setting.Title + ": " + message
 	p := e.Claim.Problem(setting.Field, reason, message)
 	p.Missing = missing
-	// Add the consequence to the problem. For an EdgePolicy, Path is nil. gateway/compose then adds the consequence later, because it depends
-	// on the feature that failed.
+	// Tell the user the consequence of the problem. For an EdgePolicy (Path is nil), the consequence depends on the block that has failed, so
+	// gateway/compose adds it later.
 	if e.Path != nil {
-		p = p.WithOutcome(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
+		p = p.WithOutcome(problem.PathsClosed) // The paths fail closed until the problem is fixed.
 	}
 	e.Report(p)
 	return errors.New(message)

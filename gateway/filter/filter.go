@@ -88,14 +88,16 @@ type Kind struct {
 	// Prototype is an empty value of the filter's struct, which identifies its Go type.
 	Prototype Filter
 	Access    Access
-	// AdmitsAll marks an access check that every client can pass, such as a rate limit. It cannot substitute for a check such as a login.
+	// AdmitsAll marks an access check that every client can pass, such as a rate limit. headgate ranks checks by whom they keep out, and never
+	// accepts such a check as a substitute for a stronger one, such as a login.
 	AdmitsAll bool
 
 	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that only changes the
 	// route's nginx settings, such as compression.
 	Module string
-	// SkippableInAuthCalls matters if an authentication server is itself behind this gateway. The proxy's calls to that server then go through
-	// the server's route. If this flag is set, those calls may skip the filter on that route.
+	// SkippableInAuthCalls matters if an authentication server is itself behind this gateway. The proxy then sends its authentication requests
+	// directly to the backend of the server's route, and runs none of that route's filters. It does so only if each of those filters is safe
+	// to skip. This flag says that the filter always is.
 	SkippableInAuthCalls bool
 	// FieldsIrrelevantToAccess lists the JSON fields of an access check that do not affect who is admitted.
 	FieldsIrrelevantToAccess []string

@@ -69,10 +69,10 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	}
 	if closedReason != "" {
 		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
-		// A rule's field From lists the fields of the input that the rule comes from. The framework makes a rule fail closed if one of those
-		// fields is marked as closed. closeRule makes up such a field.
-		closedField := t.closeRule(p.ingress, closedReason)
-		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{closedField}}}
+		// The framework, which generates the manifests, makes a rule fail closed if a field in the rule's From is marked as closed. From normally
+		// lists fields of the input. closeRule makes up one that has this mark.
+		markedField := t.closeRule(p.ingress, closedReason)
+		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{markedField}}}
 	}
 	var converted []*framework.Rule
 	for _, variant := range t.withCanaries(h, p, rule) {

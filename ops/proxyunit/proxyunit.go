@@ -67,9 +67,9 @@ func (p *Proxy) Close() { p.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. nginx's user can write to ProxyDir, and could plant a symlink
-	// there, which `nginx -t` would follow with the daemon's rights. With processConfig.ProxyDir set, `nginx -t` uses another folder in its
-	// place. So recreate p.nginx with that setting.
+	// Unlike the unit's other commands, Bootstrap runs as the daemon's user, and so does its `nginx -t`. That test creates files in ProxyDir,
+	// to which nginx's user can write. A symlink there would let nginx's user modify the daemon's files. Setting processConfig.ProxyDir makes
+	// the test use a private folder instead. The setting takes effect only in a new p.nginx.
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
@@ -156,8 +156,8 @@ func (p *Proxy) installLastApplied(
 
 // Start starts nginx in the background, and returns when nginx is serving.
 func (p *Proxy) Start(ctx context.Context) error {
-	// At each boot, the daemon's `nginx -t` creates the temporary folders, so they belong to the daemon's user. Giving them to nginx's user is
-	// therefore routine, and the list of changed folders is not logged.
+	// EnsureOwnedFolders gives the temporary folders to nginx's user. That is needed at each boot, because the `nginx -t` in Bootstrap has
+	// created them as the daemon's user. So, unlike RepairFolders, this does not log the folders that were changed.
 	if _, err := nginxproc.EnsureOwnedFolders(p.paths.Temp); err != nil {
 		return err
 	}

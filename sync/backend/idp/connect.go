@@ -58,11 +58,11 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 	a.origins = withOrigin(a.origins, origin)
 	cache.update(a.settings.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
 	for {
-		// Read the results of the latest build. The channel built is closed when the next build has finished.
+		// Read the results of the latest build, and the channel that is closed when the next build has finished.
 		cache.mu.Lock()
 		latestSettings := cache.wanted[a.settings.ID]
 		upstreams := cache.upstreams
-		built := cache.nextBuild
+		nextBuildFinished := cache.nextBuild
 		cache.mu.Unlock()
 		var server provider.Server // stays empty until a build has seen the origin
 		if latestSettings != nil {
@@ -76,7 +76,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 			return upstream.PeersInUse(), nil
 		}
 		select {
-		case <-built:
+		case <-nextBuildFinished:
 		case <-ctx.Done():
 			return nil, errors.New("its server has no address, or no ready endpoint")
 		}

@@ -27,7 +27,8 @@ func (b *Builder) setBackendTLS(ingressPath *ClaimedPath, route *model.Route, ba
 		return ""
 	}
 	if settings.Secret == "" {
-		// Normally the other annotations take effect only together with proxy-ssl-secret. WithoutSecret lifts that rule.
+		// The other proxy-ssl-* annotations take effect only together with proxy-ssl-secret. The equivalent directives in an nginx snippet, such
+		// as proxy_ssl_name, also work without it, and set WithoutSecret.
 		if !settings.WithoutSecret {
 			return ""
 		}

@@ -190,9 +190,9 @@ func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 
 // UpstreamOfFirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
 //
-// protected is true if a request to that Service could bypass access control. That is the case if any route or policy protects the Service,
-// or if it is the path's own backend. An ExternalName Service may be an alias of another Service, so the comparison follows such aliases on
-// both sides.
+// The proxy also fetches error pages for requests that it has denied. protected is true if such a request must not reach the Service,
+// because the Service is the path's own backend, or because some route or policy restricts access to it. An ExternalName Service may be an
+// alias of another Service, so the comparison follows the aliases of both this Service and the path's backend.
 func (w *filterWorld) UpstreamOfFirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
@@ -266,9 +266,10 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 
 // IdentityProviderUpstream returns the upstream for the URL of an identity provider.
 //
-// The provider may itself be behind this gateway. The call then connects to the gateway over HTTPS like any client, and verifies the
-// certificate. It does not look up the provider's route directly, because that lookup would use the listener of the client's request.
-// A tenant could add a route for the provider's hostname to its own Gateway, and so impersonate the provider.
+// The provider may itself be behind this gateway. ResolveRemoteURL would then let the proxy look up the provider's route directly. That is
+// unsafe here, because the lookup uses the listener of the client's request: a tenant could add a route for the provider's hostname to its
+// own Gateway, and so impersonate the provider. Instead, the call connects to the gateway over HTTPS like any client, and verifies the
+// certificate.
 func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
@@ -324,8 +325,8 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 
 // localAddressOf returns an address at which this host reaches one of its own listeners.
 //
-// For a listener on all addresses, it avoids 127.0.0.1. A call to 127.0.0.1 would also come from 127.0.0.1, and so pass an IP allow-list of
-// just that address. Users write such a list to keep everybody out, and the author of any policy can cause this call.
+// For a listener on all addresses, it avoids 127.0.0.1, because a call to that address also comes from it. Users write an IP allow-list of
+// just 127.0.0.1 to keep everybody out. The author of any policy can cause this call, and could thus get past such a list.
 func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {

@@ -24,9 +24,9 @@ import (
 // points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, X-User is stripped from
 // the requests to that server.
 //
-// Each function below calls FindForgeableHeaders. In the example, the result's field target is shop/app, and its field setByRoute lists the
-// identity headers that blog's route sets itself. If no other namespace is involved, or a grant exists, the result is empty, and nothing is
-// stripped.
+// The functions below learn from FindForgeableHeaders what to strip. In the example, the field target of its result is shop/app, and the
+// field setByRoute lists the identity headers that blog's route sets itself. If no other namespace is involved, or a grant exists, the
+// result is empty, and nothing is stripped.
 
 // stripForAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
@@ -75,8 +75,8 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := b.trustedHeaderNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.setByRoute)
-	// The route may add {name, value} pairs of its own to the authentication request. Also remove a pair if the target trusts its header, or
-	// if it sets a well-known identity header to a constant.
+	// The route may add {name, value} pairs of its own to the authentication request. Remove the header of such a pair too if the target
+	// trusts it, or if it is a well-known identity header with a constant value.
 	for _, header := range auth.External.Headers {
 		writtenName, value := header[0], header[1]
 		name := normalizeHeaderName(writtenName)
@@ -149,12 +149,14 @@ func withFilterReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 func (b *Builder) stripFromWholeRoute(path *ClaimedPath, route *model.Route, service snapshot.Key) string {
 	forgeable := b.FindForgeableHeaders(route, service)
 	if len(b.Inputs.TrustedHeaders[forgeable.target]) == 0 {
-		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
+		// This is the usual case: a real authentication server trusts no identity header, so it needs no protection. Stripping would only hide
+		// the headers from the route's backend.
 		return ""
 	}
 
-	// The route's own header edits may run before the server is called, so stripping cannot keep such a header from the server.
-	// Skipping the authentication is no option either, so the route fails closed.
+	// The route's author may set an identity header, for example with a RequestHeaderModifier. That edit may run before the server is called,
+	// while the header is stripped only after all filters. The server would thus receive the forged value. Skipping the authentication is no
+	// option either, so the route fails closed.
 	for _, rule := range headersSetByAuthor(route) {
 		if slices.Contains(forgeable.setByRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",

@@ -71,7 +71,8 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 // forgeableHeaders lists the identity headers that a route must not send to the target Service.
 type forgeableHeaders struct {
 	target snapshot.Key
-	// fromClient would be passed through from the client. setByRoute are set by the route's own filters. Both are sorted.
+	// fromClient lists the headers that the target trusts, and whose values the route would pass on from the client. setByRoute lists the
+	// identity headers that the route's own filters set to a value that the target must not believe. Both are sorted.
 	fromClient, setByRoute []string
 }
 
@@ -84,8 +85,8 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	}
 	// SeenServices lists what the route depends on. With this special key, the route is rebuilt when the target's trusted headers change.
 	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target))
-	// trustedBySource says which identity headers the target's own routes send it, and from which source. Its keys are pairs such as
-	// {"x-user", "shop/login"}, and each value is the number of objects that send that pair. isTrusted has only the header names.
+	// The target "trusts" the identity headers that its own routes set after a login. trustedBySource has those headers together with their
+	// sources, as in {"x-user", "shop/login"}, and counts the objects that send each. isTrusted has only the header names.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
 	isTrusted := map[string]bool{}
 	for _, name := range b.trustedHeaderNames(target) {
@@ -106,7 +107,8 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
 	for _, rule := range headersSetByAuthor(route) {
 		name := normalizeHeaderName(rule.Name)
-		// If the route has an access check, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
+		// A variable in the value may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`. That requires an access check,
+		// and route.Checks is "" for a route without any.
 		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
@@ -153,9 +155,9 @@ func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) st
 
 	pages, _ := model.FilterOf[errorpages.Filter](path.Path.Filters.List)
 	if pages.Service != "" {
-		// The route may also send requests to a Service for error pages. Stripping affects the whole route, including its real backend, and error
-		// pages are often shared between namespaces. So strip only if the pages' Service trusts some header, or if it gets all requests because
-		// the real backend is missing.
+		// The route also sends requests to a Service that renders its error pages. Stripping headers for that Service would hide them from the
+		// real backend too, and many routes use error pages from another namespace. So strip only in two cases: the pages' Service replaces a
+		// missing backend and thus gets all requests, or it trusts some identity header.
 		forgeable := b.FindForgeableHeaders(route, path.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if path.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
 			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))
@@ -224,7 +226,7 @@ func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, f
 	// First removal: strip the client's values on arrival. The forward filter, which passes identities to the backend, can do that too. A
 	// route has only one such filter, so merge the removal into it.
 	if len(forgeable.fromClient) > 0 {
-		origin := filter.Origin{Policy: "Service " + forgeable.target.String()}
+		origin := filter.Origin{Policy: "Service " + forgeable.target.String()} // No policy is involved, so name the Service instead.
 		removal := forward.Removing(origin, forgeable.fromClient)
 		onArrival := removal.MergeAfter(route.Filters) // the route's existing forward filter, followed by the removal
 		route.Filters = append(withoutKind(route.Filters, onArrival.Kind()), onArrival)
@@ -235,7 +237,7 @@ func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, f
 	for _, name := range names {
 		edits = append(edits, headers.Edit{headers.Remove, name, ""})
 	}
-	modifier.Edits = headers.NewEdits(edits)
+	modifier.Edits = headers.NewEdits(edits) // Edits is the embedded struct that holds modifier.List.
 	route.Filters = append(withoutKind(route.Filters, modifier.Kind()), modifier)
 	return ""
 }
@@ -265,7 +267,7 @@ func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungran
 		b.SeenServices = append(b.SeenServices, core.KeyOfName(alias.ExternalHost())) // Rebuild when the DNS result changes.
 		next, isService := b.upstreams.ServiceMeantBy(alias.ExternalHost())
 		if !isService {
-			return key, false // the chain ends outside the cluster
+			return key, false // The chain ends outside the cluster, so there is no Service to protect.
 		}
 		b.SeenServices = append(b.SeenServices, next, core.KeyOfGrants(next.Namespace)) // Rebuild when the Service or a grant changes.
 		ungranted = ungranted || !b.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)

@@ -21,6 +21,8 @@ import (
 // Each route that needs a profile registers a "demand" for it. After all hosts are built, LimitProfiles computes the quota. For example,
 // suppose that the quota is 8 and a namespace demands 10 profiles. The profiles are ordered by the oldest object that needs each, and the
 // last two are denied. The affected hosts are then built again, and their paths with those profiles return 503.
+//
+// A "host" in this file is whatever is built as one unit: an Ingress host, a Gateway API route or an EdgePolicy.
 
 // profileDemand records that an object needs a profile.
 type profileDemand struct {
@@ -118,7 +120,7 @@ func (b *Builder) demandProfile(c *ClaimedPath, p model.Profile) string {
 }
 
 // LimitProfiles decides which profiles each namespace gets. It marks the units whose profiles have become denied or allowed, and then calls
-// rebuild. A unit is an Ingress host, a Gateway API route or an EdgePolicy, and is always built as a whole.
+// rebuild, which builds the marked units again.
 //
 // extraServerBlocks is the number of server blocks that nginx.conf has for hosts with special TLS settings. Each of those blocks repeats
 // all profiles, so more blocks mean a lower quota.
@@ -140,7 +142,7 @@ func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit,
 			st.setDenied(units, namespace, nil) // The namespace fits again, so nothing is denied.
 		}
 	}
-	rebuild() // Rebuilding does not change the demands, so one pass is enough.
+	rebuild() // A route still demands its profile when it is denied, so rebuilding does not change the quota, and one pass is enough.
 	clear(st.profileDemands.changedNamespaces)
 }
 
@@ -159,7 +161,8 @@ func (st *Stage) profileQuota(extraServerBlocks int) int {
 		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
 	fitsNginxConf := profileQuotaForServers(st.profileDemands.hostCounts, extraServerBlocks)
-	// ShareLimit returns the highest limit per namespace that fits a capacity: for the demands 90, 1 and 2 and the capacity 10, it is 7.
+	// ShareLimit returns the highest limit per namespace at which the total fits a capacity. For the demands 90, 1 and 2 and the capacity 10,
+	// that is 7, because 7 + 1 + 2 = 10.
 	fairShare := fairshare.ShareLimit(demands, st.MaxTotalProfiles)
 	return int(min(int64(st.MaxProfilesPerNamespace), int64(fitsNginxConf), fairShare))
 }
@@ -222,7 +225,8 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 }
 
 // profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
-// demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each is charged a quarter of it.
+// demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each is charged a quarter of it. The
+// function finds the highest charge per namespace that fits, and rounds it down to whole profiles.
 func profileQuotaForServers(hostCounts map[string]map[model.Profile]int, extraServerBlocks int) int {
 	if extraServerBlocks == 0 {
 		return core.MaxProfiles

@@ -15,7 +15,8 @@ func (b *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 	if settings.Proxying != nil {
 		b.applyProxySettings(r, settings.Proxying)
 	}
-	// If the object has explicitly asked for request buffering, the proxy must not fall back to streaming.
+	// The proxy normally streams a large request body if the disk has no room to buffer it. If the object has explicitly asked for request
+	// buffering (OwnBuffering), MustBuffer makes the proxy refuse such a body instead.
 	r.MustBuffer = settings.OwnBuffering && !r.Profile.StreamsRequestBody()
 }
 
@@ -157,8 +158,8 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		// BufferKiB raises a size between 4 and 32 KiB to headgate's default of 32 KiB. A user who asks for 8 KiB wants more than ingress-nginx's
-		// default of 4 KiB, and does not mean to get less than headgate's default.
+		// BufferKiB raises a size between 4 and 32 KiB to 32 KiB, which is headgate's default. The reason is that ingress-nginx's default is only
+		// 4 KiB. So an annotation that asks for 8 KiB was meant to enlarge the buffer, and must not shrink it here.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
@@ -170,7 +171,7 @@ func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	defaultBusyKiB := 2 * bufferKiB
 	busyKiB := settings.BusyBuffers
 	if busyKiB < bufferKiB {
-		busyKiB = 0 // The value was meant for smaller buffers, so treat it as unset.
+		busyKiB = 0 // The value was written for smaller buffers than the profile has, and nginx would reject it. Treat it as unset.
 	}
 	if busyKiB == 0 && profile.Buffers == 2 {
 		busyKiB = bufferKiB // With only two buffers, nginx's default would exceed "all buffers but one".

@@ -59,10 +59,11 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 	}
 	b.applySettings(route, claimed.Path.Settings)
 	isGatewayAPI := claimed.Version.DependsOnOtherObjects // Only Gateway API objects have this flag.
-	// For a streamed response, the proxy normally extends the read timeout of a Gateway API route. FixedTimeout prevents that if the
-	// administrator has chosen the timeout.
+	// The proxy normally extends the read timeout while a Gateway API route streams a response, such as a watch. FixedTimeout turns that off,
+	// because a timeout that the administrator has chosen must always apply.
 	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
-	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
+	// The proxy normally streams a large request body if the disk has no room to buffer it. MustBuffer makes it refuse such a body instead,
+	// because the administrator has explicitly asked for request buffering on all Ingresses.
 	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.StreamsRequestBody() {
 		route.MustBuffer = true
 	}
@@ -76,7 +77,7 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 // reports for the user, and the Services and upstreams on which the route depends.
 func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := b.newRouteWithSettings(claimed, match, inline)
-	// The route must fail if its whole object is closed, or if its path has a regex that the proxy has not compiled successfully.
+	// The route must fail closed if its whole object does, or if its path has a regex that the proxy has not compiled successfully.
 	closedReason := cmp.Or(claimed.Entry.ClosedReason, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
@@ -84,8 +85,8 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		b.finishRoute(claimed, route)
 		return route
 	}
-	// Find the backend, or else the Service from the default-backend annotation. If there is neither, an nginx snippet such as
-	// "return 301" may still be able to respond.
+	// Find the backend, or else the Service from the default-backend annotation. If there is neither, the route can still be served if it has
+	// an nginx snippet that responds by itself, such as "return 301". respondWithoutBackend then finishes the route.
 	ref, hasStickyCookie, backendError := b.resolveBackendOrFallback(claimed)
 	if backendError != "" && closedReason == "" {
 		finished := b.respondWithoutBackend(claimed, route)
@@ -97,7 +98,8 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	if backendError == "" && !claimed.usesErrorBackend {
 		route.Source.Port = backend.port // Replace a port name by its number.
 	}
-	protectionError := b.CheckForeignProtection(claimed, ref.Service) // access control for another gateway product
+	// The Service may have annotations that ask another gateway product for a login, which headgate would not enforce.
+	protectionError := b.CheckForeignProtection(claimed, ref.Service)
 	route.Unavailable = cmp.Or(closedReason, backendError, protectionError)
 	if route.Unavailable == "" {
 		fastCGIError := b.setFastCGI(claimed, route)
@@ -124,7 +126,7 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 	}
 	if route.Unavailable == "" {
 		route.Profile.BodyClass = b.bodyClass(route) // the body size limit that nginx itself enforces
-		// This fails if the namespace has used up its quota of profiles.
+		// Ask for the route's profile. That fails if the namespace already has as many different profiles as its quota allows.
 		route.Unavailable = b.demandProfile(claimed, route.Profile)
 	}
 	if route.Unavailable == "" {
@@ -221,16 +223,17 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: b.Options.MigrationMappings, Objects: b.Inputs.Foreign}
-	// Each finding is a foreign setting that headgate does not enforce. Drop the findings that headgate.yaml replaces by an
-	// EdgePolicy. The second result lists these policies, but an earlier stage of the build has already attached them.
+	// Each finding is a setting for the other product that headgate does not enforce. An entry in headgate.yaml can replace such a setting by
+	// an EdgePolicy, and Replace drops those findings. Its second result, the replacing policies, is not needed, because an earlier stage of
+	// the build has already attached them.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
 	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
 	if claimed.Entry.Parsed.IgnoresForeignPolicies || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
-		// Consecutive paths often lead to the same Service, and have the same findings. So skip a problem that is among the last len(findings)
-		// problems, which may be those of the previous path.
+		// Avoid reporting the same problem once per path. Consecutive paths often lead to the same Service, so it is enough to search the last
+		// len(findings) problems, which are those of the previous path in that case.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
 		recentStart := max(0, len(b.Problems)-len(findings))
 		if !slices.Contains(b.Problems[recentStart:], p) {

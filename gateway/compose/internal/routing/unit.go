@@ -15,9 +15,10 @@ import (
 // one Gateway API route or one EdgePolicy.
 type Output struct {
 	Host            *model.Host
-	upstreams       []upstream.Ref
+	upstreams       []upstream.Ref // all upstreams that the unit uses, including calledUpstreams
 	calledUpstreams []upstream.Ref // the upstreams that filters call, such as authentication servers
-	// These objects were looked up, whether they exist or not. The unit is built again when one of them changes.
+	// These objects were looked up, whether they exist or not. The unit is built again when one of them changes. services also has made-up
+	// keys for other dependencies, such as a DNS name.
 	services   []snapshot.Key
 	Secrets    []snapshot.Key
 	configMaps []snapshot.Key
@@ -25,7 +26,8 @@ type Output struct {
 	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
 	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
-	// backendSecretKeys lists the Secrets for backend TLS or authentication. They may have any type, so the daemon fetches them by name.
+	// backendSecretKeys lists those of the Secrets that are for backend TLS or authentication. They may have any type, so the daemon fetches
+	// them by name.
 	backendSecretKeys []snapshot.Key
 }
 
@@ -62,7 +64,7 @@ type Builder struct {
 	Problems     []problem.Problem
 	backendCache BackendCache
 
-	// These lists collect the unit's dependencies. They are unsorted, and may have duplicates.
+	// These lists collect the unit's dependencies, which Done copies to the Output. They are unsorted, and may have duplicates.
 	UsedUpstreams  []upstream.Ref
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key

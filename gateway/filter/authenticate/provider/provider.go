@@ -26,8 +26,11 @@ func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Prototype: Pr
 // display: "plain" shows it, and "url" hides the secret parts of a URL.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
-	// Keys is empty until the first fetch has succeeded. nginx workers can also fetch newer keys themselves, and cache them under KeysID. So
-	// KeysID changes whenever Keys changes, and an ID is never used twice. Otherwise workers would mistake an old cache entry for newer keys.
+	// Keys is empty until the daemon's first fetch has succeeded.
+	//
+	// KeysID identifies this set of keys. An nginx worker can fetch newer keys by itself, and caches those under the KeysID that it was given.
+	// When the daemon pushes other keys, the workers must not use that cache entry again. So each change of Keys gets an ID that was never
+	// used before.
 	Keys   []jwk.Key `json:"keys"`
 	KeysID string    `json:"keysID"`
 	// JWKS is the URL from which workers fetch newer keys. It is nil for keys from a Secret.
