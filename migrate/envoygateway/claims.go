@@ -206,7 +206,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 func (c conversion) convertAuthorization(authorization framework.Field, r *framework.Route, out framework.Map) {
 	var deniedNetworks, allowedNetworks []string
 	var allow []framework.Map
-	// If all Allow rules consist only of networks, the simpler `clients` block can express them.
+	// onlyNetworks stays true if all Allow rules consist only of networks. The simpler `clients` block can then express them.
 	onlyNetworks := true
 	for _, rule := range authorization.Key("rules").Items() {
 		rule.Key("name").MarkConverted()
@@ -223,7 +223,7 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 			onlyNetworks = onlyNetworks && hasOnlyCIDRs
 			continue
 		}
-		// This is a Deny rule.
+		// This is a Deny rule, of which only the networks are read. Any other condition stays unread, and so makes the routes fail closed.
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
 			rule.FailClosed("a rule that denies is converted only if it has nothing but clientCIDRs")
@@ -260,9 +260,9 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 	return entry
 }
 
-// requiredClaims converts a JWT principal into the required values of each claim. The principal names a provider, which an entry of
-// headgate's `allow` block cannot do. So the result requires the provider's issuer instead, and also its audiences if another provider has
-// the same issuer.
+// requiredClaims converts the JWT principal of an authorization rule into the required values of each claim. The principal admits only the
+// tokens of one named provider, but headgate's `allow` block cannot name a provider. So the result requires that provider's issuer instead.
+// If another provider has the same issuer, it also requires the audiences.
 func requiredClaims(principal framework.Field) map[string][]string {
 	claims := map[string][]string{}
 	providers := principal.Object().Get("spec.jwt.providers").Items()

@@ -179,13 +179,16 @@ const (
 	onRoute
 	onListener
 	onGateway
-	// onMissingSection is for a sectionName that matches no rule of the route. Such a policy replaces no other.
+	// onMissingSection is for a policy on a route whose sectionName matches none of the route's rules. It ranks last, so that it never
+	// replaces another policy.
 	onMissingSection
 )
 
 // attachPolicies returns, for each rule, the policies of a kind that cover it. The most specific policy comes first, and among equally
-// specific ones the oldest. It has two side effects: it records that the targets depend on these policies, and it converts each
-// ClientTrafficPolicy.
+// specific ones the oldest.
+//
+// It has two side effects. It records that each target depends on its policies, so that the target fails closed if one of them does. And it
+// converts the Gateway-wide settings of each ClientTrafficPolicy.
 func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
 	byRule := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
@@ -194,7 +197,7 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
 		}
 		for _, t := range targets {
-			// A target is a route or a Gateway. Its From lists the inputs that it depends on. If one of them fails closed, so does the target.
+			// A target is either a route or a Gateway. Its From lists the inputs that it depends on.
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -215,7 +218,8 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 	return byRule
 }
 
-// attachToCoveredRules adds a policy to each rule that one of its targets covers, unless an earlier target has covered that rule too.
+// attachToCoveredRules adds a policy to each rule that its target t covers. It skips a rule that has the policy already, through another
+// target of the same policy.
 func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment, policy *framework.Object, t framework.Target) {
 	for _, r := range c.Routes() {
 		rules, distance := coveredRules(policy, t, r)
@@ -278,12 +282,11 @@ func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r 
 // policyStack holds the specs of the policies that apply to a rule, the most specific first.
 type policyStack []framework.Field
 
-// effectivePolicies selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its
-// mergeType merges it with the Gateway's policy.
+// effectivePolicies selects the policies that apply to a rule, as Envoy Gateway does. all is sorted with the most specific policy first.
+// Normally only that one applies. But if it has a mergeType, it is merged with the next policy on a listener or Gateway.
 func effectivePolicies(all []attachment) (specs policyStack) {
 	for i, a := range all {
-		// After the first policy, only a policy on a listener or Gateway can be merged in. Skip further policies on the rule or route, which have
-		// lost to the first one.
+		// Further policies on the rule or route have lost to the first one, and cannot be merged with it.
 		isOnRuleOrRoute := a.distance < onListener
 		if i > 0 && isOnRuleOrRoute {
 			continue

@@ -32,8 +32,9 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 			continue
 		}
 		c.appliedPolicies[a.spec.Object()] = true // a policy that applies to no rule gets a note in the report later
-		// Warn if the converted rule is stricter than the original. That happens if Envoy Gateway ignores this policy, or if it merges this
-		// policy with a nearer one that replaces one of its blocks, such as jwt. The nearest policy (i == 0) is never replaced.
+		// Warn if the converted rule is stricter than the original, because it gets a check that Envoy Gateway may not apply. Either Envoy
+		// Gateway does not use this policy, or it merges it with the nearest policy, whose own block (such as jwt) then replaces this one's. The
+		// nearest policy itself (i == 0) is never replaced.
 		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
 		if i > 0 && replacedInEnvoy {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
@@ -79,7 +80,9 @@ func (c conversion) addGatewayWideChecks() {
 			for _, block := range c.accessPolicies(spec, laterRoute) {
 				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
-			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
+			// No EdgePolicy can express extAuth, which becomes a filter of each rule. So add a check without a Policy. The new Gateway then refuses
+			// the hosts that have no route yet.
+			if server := spec.Key("extAuth"); server.Exists() {
 				if !c.appliedPolicies[o] { // No existing rule has read these settings, so keep them from being reported as unconverted.
 					server.MarkConverted()
 				}

@@ -117,7 +117,8 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 		group.Go(func() {
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])
-				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
+				// When two clusters are compared, equal responses prove nothing if the gateway has ignored the requested cluster, for example because
+				// it has responded from its cache. selectsCluster sends one more request to find that out.
 				newGatewayResponded := v.status != 0
 				if r.NewCluster != "" && newGatewayResponded {
 					v.clusterHadNoEffect = !r.selectsCluster(ctx, requests[i], v.status)
@@ -144,8 +145,10 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 }
 
 // compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's own
-// responses, such as a timestamp, counts as noise. If a difference may be random, it sends the request to both gateways again, up to
-// maxRechecks times.
+// responses, such as a timestamp, counts as noise.
+//
+// A difference between the gateways may also be random, for example if the pods of a Service respond differently. compareOne then sends the
+// request to both gateways again, up to maxRechecks times.
 func (r *runner) compareOne(ctx context.Context, req request) verdict {
 	oldResponses := []responseSummary{r.send(ctx, r.oldGateway, req)}
 	var newResponses []responseSummary
@@ -153,10 +156,10 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 		newResponses = append(newResponses, r.send(ctx, r.newGateway, req))
 		oldResponses = append(oldResponses, r.send(ctx, r.oldGateway, req))
 		v := compareResponses(oldResponses, newResponses)
-		// Recheck only an uncertain difference that is not ignored, and only for methods without side effects.
 		if !v.needsRecheck || round == maxRechecks {
 			return v
 		}
+		// Do not repeat a request that may have side effects, or whose differences the user ignores anyway.
 		safeMethod := req.method == http.MethodGet || req.method == http.MethodHead
 		hasRelevantFinding := slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) })
 		if !safeMethod || !hasRelevantFinding {

@@ -57,7 +57,8 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 		change := oldResponses[0].outcome() + " -> " + newResponses[0].outcome() // such as "200 -> 404"
 		v.add(aspect{cause, change}, oldResponses[0].summary(), newResponses[0].summary())
 	case len(matchingOld) == 1:
-		// The old status varies, and a single matching response cannot show which other aspects are noise.
+		// The old gateway was asked at least twice, so its status varies. A single matching response cannot show which other aspects are noise,
+		// so compare none of them.
 		v.noise = append(v.noise, aspect{Status, ""})
 	default:
 		v.compareFacts(matchingOld, sameStatus(newResponses))
@@ -79,7 +80,8 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 		hasOldValue := func(a responseSummary) bool { return a.facts[part].value == before.value }
 		hasOtherValue := func(a responseSummary) bool { return !hasOldValue(a) }
 		lacksAspect := func(a responseSummary) bool { return a.facts[part].value == "" }
-		// A header whose value varies is noise, unless the new gateway does not send it at all.
+		// An aspect whose value varies on the old gateway is normally noise. The exception is a "lost" aspect, which the old gateway always
+		// sends, and the new gateway does not send at all.
 		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacksAspect)
 		// A gateway's built-in error page is not compared, and neither are the headers that belong to it: Content-Type, and the
 		// X-Content-Type-Options that Traefik sends with its 404.

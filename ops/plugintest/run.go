@@ -135,7 +135,7 @@ func pluginLoadError(problems []problem.Problem, dir string) error {
 	return nil
 }
 
-// runAll runs the test cases in order, and writes the result of each case and a summary line to report.
+// runAll runs the test cases in order, and writes the result of each case to report.
 func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strings.Builder) (failures int) {
 	for _, runner := range runners {
 		differences, logged := runner.run(ctx, g)

@@ -32,9 +32,8 @@ func Status(w io.Writer, s admin.Status) error {
 	p.printResources(s)
 	p.printActivity(s)
 	printFailures(&p.Page, s.FailedRequests)
-	// labelIfFirst returns the label for the first line, and "" for all later lines.
 	for i, line := range s.IgnoredIngresses {
-		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
+		p.AddLine(labelIfFirst(i, "ignored"), "%s", line) // only the first line gets the label
 	}
 	p.printProblems(s.Problems)
 	return p.Print(w)
@@ -103,7 +102,8 @@ func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // 
 
 func (p *statusPage) printRevision(s admin.Status) {
 	p.AddLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
-	// LastKnownGood means that nginx serves the state saved on disk (the state log), because the source has not been read yet.
+	// LastKnownGood means that the source has not been read yet, so nginx still serves an earlier state. The counts for that state come from
+	// its copy on disk, the "state log". They are empty if that copy has another revision.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {

@@ -199,8 +199,8 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
-	// s.Heartbeats has the heartbeat statistics of each host. Printing a host removes it from this map, so that the hosts without a published
-	// state are left over.
+	// s.Members has the hosts whose state is known, and s.Heartbeats has the heartbeat statistics of each host. A host that is only in the
+	// second list has sent nothing yet. To find those hosts, remove each printed member from this map.
 	unprinted := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Heartbeats {
 		unprinted[d.Host] = d

@@ -53,10 +53,11 @@ type tlsWithClientCertificate struct {
 // A non-empty whyInvalid says why the policy cannot be enforced. The backend must then get no requests.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, whyInvalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
-	// The search also follows ExternalName Services that point to other Services.
+	// If the Service is an ExternalName that points to another Service (an alias), this also finds the policy of that other Service.
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
-		// A policy in another namespace is not supported. Its author expects TLS, so fail instead of sending plain text.
+		// A policy may target this Service from another namespace, which is not supported. Its author expects TLS, so fail instead of sending
+		// plain text.
 		if crossNamespace := ctx.crossNamespacePolicy(service, port.Name); crossNamespace != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", crossNamespace.Key)
 		}
@@ -206,7 +207,8 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 			targetFaults = append(targetFaults, withOriginalFieldNames(p, f))
 		}
 	}
-	// If no target is usable, the policy has no effect at all. The first target's fault then replaces any fault in its settings.
+	// If no target is usable, the policy has no effect at all, so a fault in its settings does not matter. The condition Accepted then shows
+	// the first target's fault instead.
 	notAccepted := parsed.acceptedFault
 	if noTargetIsUsable := len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs); noTargetIsUsable {
 		notAccepted = targetFaults[0]

@@ -51,7 +51,7 @@ func DescribeServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// A binding holds the route's status for one of its parentRefs. Any binding has the errors of the rules, so read them from the first. An
+	// rt.bindings has one entry for each parent of the route. Each entry has the errors of the rules, so read them from the first. Only an
 	// invalid rule (binding.invalid) causes a fallback. A broken reference, such as a missing Service (binding.unresolved), does not.
 	brokenReference := rt.bindings[0].unresolved
 	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
@@ -62,7 +62,8 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 		return newest
 	}
 	lastValid := r.history.lastValid[key]
-	// A route with another UID was deleted and recreated, so it is not an earlier version.
+	// lastValid does not count as an earlier version in two cases. It may be this very version, which has since turned out to be invalid. Or
+	// it has another UID, which means that the route was deleted and recreated.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
 	// The Gateway API demands that a TCP, UDP or TLS route without backends rejects connections, so it must not fall back.
 	isStreamWithoutBackends := rt.isStreamRoute() && lacksBackends(rt.backends)
@@ -79,8 +80,10 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	// Translate the earlier rules for the newest version's parents. This overwrites the errors in the bindings.
 	earlierClaim, _ := rt.buildClaim(earlier)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
-	// Three things carry over from the newest version. The proxy must still validate its regexes. Later stages read from it which paths must
-	// be protected. And its broken reference stays in the status.
+	// Three things carry over from the newest version:
+	//   - Its unchecked regexes, which the proxy must still validate.
+	//   - Its claim, from which later stages read which paths must be protected.
+	//   - Its broken reference, which stays in the status.
 	earlierClaim.UnvalidatedRegexes = newest.UnvalidatedRegexes
 	earlierClaim.Newest = newest
 	for i := range rt.bindings {

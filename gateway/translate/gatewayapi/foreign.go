@@ -157,6 +157,8 @@ func (g *gateway) readForeign(l *lookup) {
 			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, metadata,
 				findInAnnotations(p.key(), metadata.Annotations))
 		}
+		// A listener is closed by a setting for itself or for its own object. A listener of a ListenerSet is also closed by a setting for the
+		// whole Gateway.
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
 			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
@@ -229,8 +231,9 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 	return both
 }
 
-// foreignOnRules returns the findings for the rules of one version of the route, and the policies that replace other findings. The labels
-// and annotations come from r. The argument version, which may be another version of the same route, supplies only the rule names.
+// foreignOnRules returns the foreign settings that affect the route's rules. It also returns the EdgePolicies that headgate.yaml attaches
+// in place of other foreign settings. The labels and annotations come from r. The argument version, which may be another version of the
+// same route, supplies only the rule names.
 //
 // A foreign policy that names an unknown rule applies to all rules, because the name may be mistyped, and because older CRDs drop rule
 // names.

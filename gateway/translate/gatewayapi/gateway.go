@@ -26,7 +26,8 @@ type parent struct {
 	claim         *claim.Claim      // the translated object, with its problems
 	gatewayObject *snapshot.Gateway // the Gateway itself, or the Gateway of the ListenerSet
 	controller    gatewayv1.GatewayController
-	// refused says why the object as a whole is not accepted. A refused ListenerSet has no listeners here.
+	// refused says why the object as a whole is not accepted, or is nil. A refused ListenerSet has no listeners here. A refused Gateway may
+	// still be served; see decideAcceptance.
 	refused   *fault
 	listeners []*listener
 	// replacementPolicies are the policies that headgate.yaml attaches in place of annotations for other gateway products.
@@ -44,7 +45,8 @@ func (p *parent) sameForRoutes(other *parent) bool {
 	if !reflect.DeepEqual(p.gatewayObject.Spec.TLS, other.gatewayObject.Spec.TLS) {
 		return false
 	}
-	// Compare the TLS settings of the newest versions too. newestOf returns that version even if it has a mistake and is not served.
+	// If the manifest of a Gateway has a mistake, gatewayObject is its last good version, and newestOf returns the faulty one. The TLS
+	// settings of that version also affect the routes, because they say which hosts must fail closed.
 	if !reflect.DeepEqual(newestOf(p.gatewayObject).Spec.TLS, newestOf(other.gatewayObject).Spec.TLS) {
 		return false
 	}
@@ -128,7 +130,7 @@ func (r *reader) updateDefaultGateways() {
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
 	if !slices.Equal(defaults, r.defaultGateways) {
 		r.defaultGateways = defaults
-		r.markChanged(defaultGateways, snapshot.Key{}) // Routes depend on the list as a whole, so there is no key.
+		r.markChanged(defaultGateways, snapshot.Key{}) // The constant names the list as a dependency of routes. It needs no key.
 	}
 }
 
@@ -147,7 +149,8 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	className := snapshot.Key{Name: string(obj.Spec.GatewayClassName)}
 	objects.dependOn(KindGatewayClass, className)
 	class := find(r.latestSnapshot.GatewayClasses, className)
-	// headgate serves the Gateways of its own classes, and the "adopted" Gateways that headgate.yaml lists.
+	// headgate serves the Gateways of its own classes. It also serves "adopted" Gateways, which have the class of another controller, but are
+	// listed in headgate.yaml.
 	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
 		firstControllerName := cmp.Or(r.ControllerNames...)
@@ -157,21 +160,22 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, message))
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
-	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // The other controller still writes the status.
+	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // In shadow mode, the other controller still writes the status.
 	g = &gateway{parent: &parent{claim: gatewayClaim, gatewayObject: obj, controller: r.controllerOf(class, adopted)}}
 	g.clientValidations = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
 	g.decideAcceptance(class, adopted)
 	_, g.clientCertFault = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.clientCertFault)
-	// Translate all listeners. If a newer but invalid version of the Gateway allows fewer namespaces, that restriction applies too.
+	// Translate all listeners. If obj is the last good version of a faulty manifest that allows fewer namespaces, apply that restriction too.
 	g.readListeners(objects, g.parent, listenersWithNewestRestrictions(obj))
 	g.readListenerSets(objects)
 	g.readForeign(objects) // access control that was written for other gateway products
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
 	g.markOverlappingTLSHosts()
-	// Collect the problems and the usable listeners. lis.translated is nil for an invalid or conflicting listener.
+	// Collect the problems and the listeners. lis.translated is nil if the listener conflicts, or has an invalid name, protocol, port or host
+	// name.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
@@ -184,8 +188,8 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	return g, nil
 }
 
-// decideAcceptance validates the settings of the Gateway as a whole. If the Gateway is to be served, it sets g.claim.Gateway, along with
-// the requested addresses.
+// decideAcceptance validates the settings of the Gateway as a whole, and stores any fault in g.refused. It sets g.claim.Gateway and
+// g.claim.Addresses if the Gateway is to be served. That is the case if it has no fault, or if it was already in service before the fault.
 func (g *gateway) decideAcceptance(class *snapshot.GatewayClass, adopted *Adopted) {
 	obj := g.gatewayObject
 	var addresses *claim.Addresses

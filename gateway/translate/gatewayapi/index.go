@@ -88,8 +88,8 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
 	index.updateForeignPolicies(previous.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
-	// If no translation has any dependencies, Gateway API is not in use, and the comparisons below can be skipped. They would also remove
-	// outdated entries from keyPairErrors, so empty that cache.
+	// If no translation has any dependencies, Gateway API is not in use, so skip the comparisons below. Without them, keyPairErrors would not
+	// notice changed Secrets, so empty that cache.
 	if len(index.dependenciesByReader) == 0 {
 		clear(index.keyPairErrors)
 		return

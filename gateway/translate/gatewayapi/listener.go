@@ -24,8 +24,8 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// The translation of routes may read only the fields from here to policies. If any later field changes, for example because of a new
-	// certificate, the routes are not translated again. They then keep pointing to the previous listener struct, whose later fields are
+	// The translation of routes may read only this first group of fields, because only a change of these makes the routes be translated again.
+	// After any other change, such as a new certificate, the routes keep pointing to the previous listener struct, whose other fields are
 	// outdated.
 	id                model.ListenerID
 	spec              gatewayv1.Listener
@@ -39,7 +39,8 @@ type listener struct {
 	policies []claim.PolicyRef
 
 	field string // such as "spec.listeners[0]"
-	// translated is nil if the listener is invalid or conflicts with another listener.
+	// translated is the listener as the rest of headgate sees it. It is nil if the listener conflicts with another one, or if validateIdentity
+	// fails. If the listener is refused for another reason, translated is set, but marked as Closed.
 	translated *claim.PortListener
 	// A fault is an error with the field, reason and message for a status condition. Each of these is nil if there is no error.
 	refused    *fault // makes the condition Accepted false
@@ -71,8 +72,8 @@ func (l *listener) possibleKinds() []string {
 // readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
 func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Listener) {
 	parentClaim := p.claim // the translated form of p, which also collects its problems
-	// Only the Gateway's own annotation decides about automatic certificates (ACME), and its ListenerSets inherit that decision. g.parent is
-	// the Gateway itself.
+	// Only the annotation of the Gateway itself (g.parent) decides about automatic certificates (ACME). Its ListenerSets inherit that
+	// decision.
 	if p == g.parent {
 		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gatewayObject.Annotations)
 	}

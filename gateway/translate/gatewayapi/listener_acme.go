@@ -31,7 +31,7 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	acme := objects.index.acme // the ACME settings of headgate.yaml
 	isRequested := preference == claim.ACMEWanted
 	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
-	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On
+	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On // acme.On: headgate.yaml has turned ACME on
 	if !isRequested && !ordersByDefault {
 		// The listener orders nothing, but it may have done so earlier, for example before its annotation was removed. Let it keep
 		// those certificates, so that the change does not break TLS at once.
@@ -39,12 +39,13 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 
-	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain. OrdersOnlyListedNames
-	// applies that rule to the names of the routes, and AppliesByDefault applies it to the listener's own name.
+	// If the annotation asks for ACME, every name gets a certificate. Without the annotation, a name gets one only if headgate.yaml lists its
+	// namespace or its domain. The names of the routes are not known yet, so OrdersOnlyListedNames tells a later stage to check that.
 	if l.servesManyNames() {
 		l.translated.HasCertificatePerRoute = true
 		l.translated.OrdersOnlyListedNames = !isRequested
 	}
+	// Order a certificate for the listener's own name. AppliesByDefault makes the same check for this name.
 	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
@@ -116,7 +117,7 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, message) // makes the condition ResolvedRefs false
 	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
 	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, message))
-	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
+	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType // a TLS listener serves nothing while it waits
 }
 
 // lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for ACME.

@@ -53,7 +53,8 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) resolveListenerConflicts() {
 	const earlier = "the Gateway or an older ListenerSet" // describes the other listener in the message
-	// These maps hold the listeners that have been accepted so far, by port and by port and host name.
+	// These maps hold the listeners that have been accepted so far. ports finds protocol conflicts, and needs only one listener for each port,
+	// because the accepted listeners of a port have compatible protocols. hosts finds conflicts over a host name on a port.
 	ports := map[listenerKey]*listener{}
 	hosts := map[listenerKey]*listener{}
 	// The members are the Gateway and its ListenerSets, in order of precedence.
@@ -81,8 +82,8 @@ func (g *gateway) resolveListenerConflicts() {
 	}
 }
 
-// dropConflicted disables each conflicting listener by removing its translation. It takes two passes,
-// so that both sides of a conflict are found before either is disabled.
+// dropConflicted disables each listener for which conflict returns a fault. It first finds all conflicts, and only then disables the
+// listeners. Otherwise the second of two conflicting listeners would survive, because a disabled listener conflicts with nothing.
 func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	for _, l := range p.listeners {
 		if l.translated != nil {

@@ -53,8 +53,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	}
 	const invalidRefReason = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
-	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. useACME sets those up, and reports whether they are
-	// enough. If the listener has ordered a certificate but none is stored yet, it has to wait.
+	// useACME sets up automatic certificates (ACME), and reports whether they are enough for the listener. If they are, and no Secret is
+	// usable, there is nothing left to resolve. But if the listener has ordered a certificate and none is stored yet, it has to wait.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
 		if l.translated.ACMEOrderName != "" && len(l.translated.StoredCertificates) == 0 {
@@ -65,8 +65,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	if len(tls.CertificateRefs) == 0 {
 		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
-	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. With FallsBackToStored, the listener
-	// orders nothing and only uses certificates from earlier orders, which are not renewed.
+	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. FallsBackToStored means that the
+	// listener has stopped ordering certificates, so its stored ones are not renewed.
 	hasRenewedCertificate := len(l.translated.StoredCertificates) > 0 && !l.translated.FallsBackToStored
 	for i, ref := range tls.CertificateRefs {
 		key, f := objects.resolveCertificateRef(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
@@ -77,7 +77,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 			l.translated.Certificates = append(l.translated.Certificates, key)
 		}
 	}
-	// Without a usable Secret and without a fallback, the listener serves nothing.
+	// Without a usable Secret, the listener serves nothing, unless it can fall back to stored certificates. A listener that relies on ACME
+	// alone has already returned above.
 	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.FallsBackToStored
 }
 

@@ -99,8 +99,10 @@ func atLeastOne[T any](list []T) []T {
 	return list
 }
 
-// paths returns one path for each match and backend. For example, two matches and three backends give six paths. Without a usable
-// backend, a match gets one path with an invalid backend.
+// paths returns one path for each match and backend. For example, two matches and three backends give six paths.
+//
+// A rule can fail in two ways. If it is invalid, for example because of a bad timeout, each match gets one path without a backend. If it
+// has an access check that headgate cannot enforce ("unenforceable"), it keeps its backends, but its filters reject all requests.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
 	invalidReason := r.resolveBackends(ctx, settings)
@@ -108,8 +110,8 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		invalidReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
-	// headgate.yaml can attach policies to a rule by the rule's name or by its index. Store both in ctx.sections, where the translation of the
-	// rule's filters reads them too.
+	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx.sections, because
+	// r.readFilters reads them from there.
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
 	configuredFilters := noFilters
 	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {

@@ -42,8 +42,8 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// The interface claim.Reader requires the result, which says whether an unchanged object may have started or stopped being meant for
-// headgate. The result is always false here, because Owns decides that from the object's claim alone.
+// The interface claim.Reader requires the result, which says whether Owns may give a different answer for an object whose claim has not
+// changed. That cannot happen here, because Owns looks only at the claim. So the result is always false.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {
@@ -94,8 +94,8 @@ func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	return c
 }
 
-// Owns reports whether headgate is responsible for a claim's object. For an orphan, it returns false and the warning.
-// The unused parameter is the claim of the version that was last served.
+// Owns reports whether headgate is responsible for a claim's object. That is true for every claim except that of an orphan (see
+// orphanWarning), for which Owns also returns the warning. The unused parameter is the claim of the version that was last served.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	if c.Object.(claimObject).orphan {
 		return false, c.Problems

@@ -169,7 +169,7 @@ func (r *reader) reattach(key claim.Key) *route {
 
 // translateRoute builds and publishes the claim of a route.
 func (r *reader) translateRoute(rt *route) {
-	currentVersion := rt
+	currentVersion := rt // take the rules from the route itself, and not from an earlier version
 	c, paths := rt.buildClaim(currentVersion)
 	// If this version is invalid, the last valid rules may be served instead. c.Newest then describes the invalid version.
 	c = r.chooseRules(rt, c, paths)
@@ -179,13 +179,14 @@ func (r *reader) translateRoute(rt *route) {
 	r.publish(rt.key(), c)
 }
 
-// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version.
-// It also returns the translated paths for one of the route's Gateways.
+// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version. It also
+// returns the translated paths for one of the route's Gateways, so that the caller can validate their regular expressions.
 func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
 	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
 	c.Policies = annotatedPolicies(r.key(), version.object)
-	// readDraft does not translate the draft of a TLS, TCP or UDP route, so add the draft's policies here.
+	// A policy that only the draft references must protect the route too. For other routes, the translated draft takes care of that. But the
+	// draft of a TLS, TCP or UDP route is never translated, so add its policies here.
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
@@ -195,8 +196,8 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 		_, replacements := r.foreignOnRules(version)
 		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleNamesAndIndexes()), replacements, c.Policies)
 	}
-	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status.
-	// Record whether all parents of the route are served in that way.
+	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status. c.Shadow is true if
+	// all Gateways of the route are served in that way.
 	c.Shadow = r.onlyShadowed()
 	if warning := orphanWarning(r.kind, r.meta, r.missingParent); warning != nil {
 		c.Problems = warning.Problems
@@ -249,7 +250,8 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 // translateRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
 func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
-	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
+	// Find the "foreign" access control, which was written for other gateway products, and normally makes the route fail closed. Two
+	// annotations can prevent that: one says to ignore it, and the other lists the foreign policies that the user has replaced.
 	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(metadataIncludingDraft(r.object).Annotations)
 	ctx.replaces = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
@@ -273,7 +275,8 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 	}
 	for _, b := range bindings {
-		// Start with all listeners that accept the route, or with the error that says why none does.
+		// b.matched has the listeners that accept the route, and b.attached those that really serve it. They are the same unless the limit is
+		// exceeded.
 		b.attached = b.matched
 		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)

@@ -75,6 +75,7 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 		verdict.invalid = newFault(verdict.notAccepted.field, gatewayv1.ListenerReasonInvalid, verdict.notAccepted.message)
 	case verdict.unresolved != nil:
 		// A listener with an unresolved reference may still work. It is invalid only if it serves nothing, or is left without a certificate.
+		// l.translated is not nil here, because the listener is accepted.
 		servesNothing := l.translated.Closed || placementErrors.Closed
 		if servesNothing || l.lacksCertificate() {
 			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
@@ -135,7 +136,8 @@ func (o *gatewayOutcome) pendingReason() *fault {
 // updateParentStatuses recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
 func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placement) {
 	cache := &r.statuses
-	// First compute a new outcome for each changed Gateway. That makes the statuses of the Gateway and of its ListenerSets stale.
+	// First update the cached outcomes. An outcome is computed again if its Gateway is stale, or has a new placement. That makes the statuses
+	// of the Gateway and of its ListenerSets stale.
 	for key := range cache.staleGateways {
 		delete(cache.outcomes, key)
 	}
@@ -184,7 +186,7 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
 	unprogrammed := outcome.addressFault
-	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable. refused makes Accepted false, and
+	// Bad listeners fail the Gateway as a whole only if it has no good listener and no accepted ListenerSet. refused makes Accepted false, and
 	// unprogrammed makes Programmed false.
 	if summary.acceptedCount == 0 && outcome.acceptedListenerSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)

@@ -7,8 +7,8 @@ package gatewayapi
 //   - ResolvedRefs is false if the route references something that is missing, such as a Service or a policy.
 //   - PartiallyInvalid is added if the route is accepted, but some of its rules are invalid.
 //
-// A fault holds the reason and the message for one condition, and nil means that all is well. The binding has the faults that this
-// package has found. More come from the later stages of the build, in gateway/compose.
+// A fault holds the reason and the message for one condition, and nil means that all is well. Faults come from two places. Those that this
+// package finds are stored in the binding. Those that the "later stages" of the build (gateway/compose) find arrive as problems.
 
 import (
 	"cmp"
@@ -52,7 +52,7 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
 		}
 	}
-	// Compare the new errors with the old errors, for every route that appears in either.
+	// c.rejected and c.unresolved still hold the previous errors. Visit every route in the old or the new maps, and compare its errors.
 	for _, keys := range []map[claim.Key][]*fault{rejected, c.rejected, unresolved, c.unresolved} {
 		for key := range keys {
 			if !reflect.DeepEqual(rejected[key], c.rejected[key]) || !reflect.DeepEqual(unresolved[key], c.unresolved[key]) {
@@ -104,16 +104,16 @@ func (r *reader) updateRouteStatuses() {
 	}
 }
 
-// status builds the status of a route, with one entry for each parent. Both arguments come from later stages: laterFaults are the rules
-// that were rejected there, and policyFault describes a policy that cannot be used, or is nil.
+// status builds the status of a route, with one entry for each parent. Both arguments come from later stages: laterFaults say what was
+// rejected there, and policyFault describes a policy that cannot be used, or is nil.
 func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: r.meta}
 	for i := range r.bindings {
 		b := &r.bindings[i]
 		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
 		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
-		// r.fallback is set if an edit has made the route invalid, and its last valid version is served instead.
-		// Report that, unless the parent or a later stage rejects the whole route anyway.
+		// r.fallback is set if an edit has made the route invalid, and its last good version is served instead. The conditions must then say so.
+		// The exception is if not even that version is served, because no listener takes it, or a later stage rejects all of it.
 		_, routeWideFault := invalidRules(laterFaults)
 		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
 			s.Fallback = r.fallback.served
@@ -175,8 +175,8 @@ func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *f
 	return accepted, newFault("", first.reason, message)
 }
 
-// invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]".
-// If a fault is in no rule, as in "spec.hostnames", it returns that fault instead.
+// invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]". If any fault is outside
+// the rules, as in "spec.hostnames", it returns only that fault, as routeWideFault.
 func invalidRules(faults []*fault) (invalid map[int]struct{}, routeWideFault *fault) {
 	invalid = map[int]struct{}{}
 	for _, f := range faults {

@@ -50,9 +50,9 @@ type Manager struct {
 	mu      sync.Mutex // guards all below
 	planner *reach.Planner
 	plan    reach.Plan
-	// These two are from the last plan that the proxy has received (see MarkApplied). appliedTable is only compared by pointer.
+	// These two are from the last plan that the proxy has received (see MarkApplied).
 	appliedUnreachable []netip.Prefix // the networks that are unreachable
-	appliedTable       *reach.Table   // the table of reachable pods
+	appliedTable       *reach.Table   // the table of reachable pods; an unchanged table keeps its pointer, so pointers are compared
 	timer              *time.Timer    // signals Changed when the plan asks to be recomputed
 	changeLog          changeLogger
 }
@@ -141,7 +141,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 
 // executePlan requests the plan's routes, starts its probes, and schedules the next plan. The caller must hold the lock.
 func (m *Manager) executePlan() {
-	if desired := m.plan.Desired; desired != nil {
+	if desired := m.plan.Desired; desired != nil { // the kernel state to install; nil until the existing routes are known
 		m.routes.Set(holdBackNewUnreachable(*desired, m.appliedUnreachable))
 		// If most nodes become unreachable at once, this host is probably at fault. The planner then "freezes" its decisions, and asks
 		// that other hosts be preferred for the VIPs. Log when that begins and ends.
@@ -176,8 +176,8 @@ func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNA
 // ServiceVerdicts returns the probe results of all Services.
 func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.serviceProber.Verdicts() }
 
-// MarkApplied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
-// aborted.
+// MarkApplied records that the proxy has received the endpoints of the last plan. It then tells the VIP process about the newly unreachable
+// networks, which executePlan has held back. The VIP process aborts the connections to them; see holdBackNewUnreachable.
 func (m *Manager) MarkApplied() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

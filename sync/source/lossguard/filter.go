@@ -172,12 +172,13 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 		return f.passFirst(now, s, health)
 	}
 	f.dropOldCheckpoints(now)
-	acceptedDeletions := f.release(now, s, health) // true if some held objects now count as really deleted
+	releasedAsDeleted := f.release(now, s, health) // true if some held objects now count as really deleted
 	peak := f.peakSizes()
 	unstable, why := health.isUnstable(now)
 	heldMore := false
-	// Check even if the snapshot has not changed, because the fault may be reported after the loss.
-	if unstable && !acceptedDeletions && f.limits.isMassDeletion(peak, f.sourceSizes) {
+	// Check even if the snapshot has not changed, because the fault may be reported after the loss. But skip the check right after a release:
+	// the released objects are still missing, and would be held again at once.
+	if unstable && !releasedAsDeleted && f.limits.isMassDeletion(peak, f.sourceSizes) {
 		heldMore = f.holdLostObjects(now, s, why)
 	}
 	if inputChanged || heldMore || f.needsRebuild {
@@ -185,7 +186,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 		f.served = f.withHeldObjects(s)
 		f.servedSizes = f.outputCounter.measure(f.served)
 	}
-	if acceptedDeletions {
+	if releasedAsDeleted {
 		f.checkpoints = nil // released objects must not count as lost again
 	}
 	f.addCheckpoint(now)
@@ -314,7 +315,7 @@ func (f *Filter) Accept() {
 	f.checkpoints = nil
 	f.needsRebuild = true
 	f.lastReleaseReason = Accepted
-	if f.served != nil { // Measure future losses against the accepted state.
+	if f.served != nil { // Nothing is held, so the output becomes the latest input. Future losses are measured against that.
 		f.served = f.withHeldObjects(f.latest)
 		f.servedSizes = f.outputCounter.measure(f.served)
 	}
@@ -339,7 +340,8 @@ func (f *Filter) dropOldCheckpoints(now time.Time) {
 	})
 }
 
-// addCheckpoint records the current output, at most checkpointsPerWindow times per window.
+// addCheckpoint records the current output as a checkpoint, unless the last checkpoint is too recent. It also notes when the output of the
+// last checkpoint was replaced, because that checkpoint expires one window later.
 func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]

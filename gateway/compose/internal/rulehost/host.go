@@ -53,13 +53,15 @@ type Host struct {
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
 	builder := &ruleBuilder{stage: st}
 	const noHostname = "" // buildObject sets the hostname for each part.
-	// The embedded Builder is the same code that builds Ingress routes. It calls builder back for the steps that are specific to Gateway API.
+	// builder embeds routing.Builder, the code that also builds Ingress routes. The two point to each other, because routing.Builder calls
+	// builder back for the steps that are specific to Gateway API.
 	builder.Builder = st.routing.NewBuilder(builder, noHostname, backends)
 	var parts []*Part
 	var newOutput *routing.Output
-	// Build the object if it is still served; entry.Served is its current version, or else its last good version. An Output lists what the
-	// object depends on, such as upstreams and certificates. These are reference-counted: Use acquires the new ones for the object, and
-	// Release gives up the old ones.
+	// Build the object unless it is gone. entry.Served is the version to build: the current one, or else the last good one.
+	//
+	// An Output lists what the object depends on, such as upstreams and certificates. These are reference-counted: Use acquires those of the
+	// new version, and Release gives up those of the old version.
 	if entry := st.Inputs.RoutesByName[name]; entry != nil {
 		builder.hosts = entry.Served.Hosts
 		parts, newOutput = builder.buildObject(name, entry)
@@ -88,15 +90,17 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	st.AllProblems.Set("object", string(name), builder.Problems)
 }
 
-// buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
+// buildObject builds the parts of one object, one for each of its hosts. The routes are usually the same on all hosts, so they are built
+// once and shared. They are built again for each host only if a route's content depends on the hostname.
 func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
-	// Done, which is called below, takes a host and lists the profiles that its routes need. This temporary host collects all routes for it.
+	// b.Done, at the end, returns the dependencies of a single host, but we need those of the whole object. So pass it a temporary host with
+	// the routes of all parts.
 	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
-	// Each list has a set of paths (Paths), and all the hosts that serve exactly these paths (Hosts).
-	for _, list := range versions.GroupHostsByPaths(entry.Served.Hosts) {
-		for i, host := range list.Hosts {
-			// The first host is always built. If none of its routes has read the hostname, the other hosts can share them.
+	// Each element is a group of hosts (Hosts) that all serve the same list of paths (Paths).
+	for _, group := range versions.GroupHostsByPaths(entry.Served.Hosts) {
+		for i, host := range group.Hosts {
+			// Always build the routes for the group's first host. The other hosts can share them, unless building them has used the hostname.
 			if i > 0 && !b.hasReadHostname {
 				previous := parts[len(parts)-1]
 				parts = append(parts, previous.copyForHost(host))
@@ -104,7 +108,7 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 			}
 			b.Name = host.Name
 			b.hasReadHostname = false // Building a route sets this if it reads the hostname.
-			part := b.buildPart(object, host, entry, list.Paths)
+			part := b.buildPart(object, host, entry, group.Paths)
 			for k := range part.routes {
 				temporaryHost.Routes = append(temporaryHost.Routes, part.routes[k].route)
 			}
@@ -132,7 +136,8 @@ func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, 
 			r.Checks = b.ChecksOfPath(entry, &paths[0]) // a fingerprint of the route's access control
 			r.Withdrawn = paths[0].Withdrawn
 			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
-			if r.Checks != b.CommonChecks {       // It has more than the global access control.
+			// CommonChecks is the fingerprint of the checks that apply to all routes. A route with any other fingerprint has checks of its own.
+			if r.Checks != b.CommonChecks {
 				part.protectedRouteCount++
 			}
 			if r.Withdrawn {
@@ -234,8 +239,8 @@ func (h *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// A later stage checks the hosts in st.Gaps.Suspects, on which requests might bypass access control. A host is suspect in two cases:
-	//   - A route that the user has deleted is still being served.
+	// A later stage searches the hosts in st.Gaps.Suspects for requests that could bypass access control. A host needs that in two cases:
+	//   - A withdrawn route is still being served, and may catch requests that the user meant for a protected route.
 	//   - A protected route has the same match as another route. For example, an older public route for /admin would hide it.
 	mayBypassProtection := host.withdrawnRouteCount > 0
 	if !mayBypassProtection && host.ProtectedRouteCount > 0 {

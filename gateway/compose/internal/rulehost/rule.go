@@ -71,8 +71,8 @@ func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 		return ok && hasher.HashesPasswords()
 	})
 	if hashesPasswords {
-		// Hashing needs a thread pool, which the standard profile lacks. Profile.Filters marks a profile as not needing that pool, so clear it.
-		// The filters still run, because another flag enables them.
+		// Hashing needs a thread pool. Despite its name, Profile.Filters means "only Gateway API filters", and such a profile has no thread pool.
+		// So clear the flag. The filters still run, because Profile.Steps is the flag that enables them.
 		r.Profile.Filters = false
 	}
 	return ""
@@ -121,8 +121,8 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, matc
 		return b.stage.failingRoute(entry.Served, &path, match, why)
 	}
 	path.Filters = b.stage.withGlobalChecks(path.Filters)
-	path.Settings = b.RuleDefaults(&path) // the rule's settings, completed with the defaults for Gateway API
-	var noRedirectOrRewrite []model.Inline
+	path.Settings = b.RuleDefaults(&path)  // the rule's settings, completed with the defaults for Gateway API
+	var noRedirectOrRewrite []model.Inline // nil, named only to explain the argument below
 	route := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &path, Value: path.Value}, match, noRedirectOrRewrite)
 	// If the Service is in another namespace than the route, name it as "namespace/name".
 	if namespace := path.Backend.Namespace; namespace != "" && namespace != route.Source.Namespace {
