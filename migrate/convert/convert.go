@@ -227,6 +227,7 @@ func (m *migration) reportHostConflicts() {
 	for _, o := range m.OfOtherControllers {
 		for _, rule := range o.Get("spec.rules").Items() {
 			host, _ := rule.Get("host").Peek().(string) // Peek returns the field's value, without marking the field as converted
+			// headgate serves the Ingresses of its own class, and may serve those of the class "nginx".
 			if convertedHosts[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
 					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
@@ -263,15 +264,16 @@ func (m *migration) summarize() {
 			r.Routes = append(r.Routes, *v)
 			continue
 		}
-		// The source is not a route, but for example a Deployment that configures a redirect. So it is left out of the list of routes, and its
-		// findings become general findings.
+		// The source is not a real route. For example, it is a Deployment whose options configure a redirect. Leave it out of the list of routes,
+		// and turn its findings into general findings.
 		for _, f := range v.Findings {
 			subject := strings.TrimSuffix(source.String()+", "+f.Subject, ", ") // f.Subject may be empty.
 			m.addGeneralFinding(f.Level, subject, "%s", f.Message)
 		}
 	}
-	// --accept takes the IDs of findings. Apply it to the routes before they are counted, and below to the general findings. Unmatched then
-	// returns a note for each accepted ID that matches no finding.
+	// The user can accept reviewed findings by their IDs, with --accept. That may change a route's verdict, so apply it to the routes before
+	// they are counted. Further down, it is applied to the general findings, and Unmatched returns a note for each accepted ID that matches no
+	// finding.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
 	r.AlikePercent = 100 * r.Summary.Alike / max(1, r.Summary.Total())

@@ -15,9 +15,10 @@ import (
 	"headgate/ops/lint"
 )
 
-// With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway: it serves their objects unchanged. They
-// start in shadow mode, in which headgate writes no status. Routes that cannot be served unchanged are converted into new objects,
-// the "copies". m.Manifests holds all new objects, and m.Verdicts the report's entry for each of the old routes.
+// With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway, the product from which the user migrates: it
+// serves their objects unchanged. They start in shadow mode, in which headgate writes no status. Routes that cannot be served unchanged are
+// converted into new objects, the "copies". m.Manifests holds all new objects, and m.Verdicts the report's entry for each of the old
+// routes.
 //
 // The setting followOldGateway guards against drift. For example, somebody tightens an allow-list of the old gateway after headgate has
 // converted it. headgate notices the edit, and makes the affected routes fail closed instead of serving them with the outdated list.
@@ -147,7 +148,9 @@ func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 		return // The converter has made the object fail closed, and has already reported why.
 	}
 	reason := problem.Reason(f.Reason)
-	// MappingNotConfirmed means that the fingerprint of a replaced policy or filter is missing or outdated.
+	// An adopted object may use a policy or filter of the old gateway. headgate.yaml then names the EdgePolicy that replaces it, along with a
+	// fingerprint of the original. ForeignAccessControl means that there is no replacement, and MappingNotConfirmed that the fingerprint is
+	// missing or outdated.
 	hasUnenforceableAccessControl := reason == problem.ForeignAccessControl || reason == problem.MappingNotConfirmed
 	requestsWouldFail := f.Severity == lint.Error || reason == problem.PolicyNotShared
 	if !hasUnenforceableAccessControl && !requestsWouldFail {
@@ -200,7 +203,8 @@ func (m *migration) planInPlace(apply string) {
 	}
 }
 
-// planDetaching adds the step that stops headgate from watching the old gateway's objects. It must precede any step that deletes them.
+// planDetaching adds the step that turns off followOldGateway. It must precede any step that deletes objects of the old gateway, because
+// headgate would otherwise take that for drift, and make the copies fail closed.
 func (m *migration) planDetaching() {
 	if m.configFile.FollowOldGateway {
 		m.addStep("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +

@@ -62,8 +62,8 @@ func (m *migration) gatewayCRDsInstruction() string {
 func (m *migration) planWithConvertedRoutes(apply string) {
 	// The user runs `headgate migrate` twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
 	//
-	// headgate may be configured to watch the old gateway's objects, and to fail closed if they change (followOldGateway). In that case,
-	// planDetaching adds a step to turn this off before the user deletes those objects.
+	// With the setting followOldGateway, headgate watches the old gateway's objects, and fails closed if they change. planDetaching adds a
+	// step that turns this off. In both branches, it comes before the first step that deletes such objects.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself."
@@ -183,9 +183,8 @@ func (m *migration) planServices() {
 }
 
 // patchServices applies the planned changes in m.Services, and returns changed copies of the input's Services. There are two cases:
-//   - A Service that the migration has generated is changed in m.Manifests. It needs no command in the plan, so it is removed from
-//
-//     m.Services.
+//   - A Service that the migration has generated is changed directly in m.Manifests. It needs no command in the plan, so its entry in
+//     m.Services is deleted.
 //   - A Service of the input is copied, and the copy is changed. The converted routes are later validated against these copies.
 func (m *migration) patchServices() (patchedCopies []framework.Map) {
 	for _, key := range m.servicesToChange() {

@@ -16,9 +16,11 @@ import (
 	"headgate/ops/lint"
 )
 
-// This file checks the result of a migration from another gateway product. The migration report gives each input route a verdict, whose
-// findings have one of three levels: Alike (served as before), Different, or NotServed. Some input objects are "adopted": headgate
-// serves them in place, instead of generating copies. m.in holds the input objects, and m.Manifests the generated ones.
+// This file checks the result of a migration from another gateway product, the "old gateway". m.in holds the input objects, and m.Manifests
+// the generated ones. With --in-place, some input objects are "adopted": headgate serves them as they are, instead of generating copies.
+//
+// The migration report gives each input route a verdict, which consists of findings. This file adds findings of three levels: Alike (served
+// as before), Different, and NotServed.
 
 // validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
 // Each Gateway is linted separately, because it will have its own address.
@@ -46,12 +48,13 @@ func (m *migration) validateOutput(ctx context.Context) {
 			files = append(files, lint.File{Name: name, Content: []byte(content)})
 		}
 		lintConfig := m.configFile.Config
-		// The files include neither the adopted Gateways nor the old gateway's objects, so remove the settings that refer to them.
+		// These two settings refer to the adopted Gateways and to the old gateway's objects. Neither is among the linted files, so remove the
+		// settings.
 		lintConfig.Gateways = nil
 		lintConfig.FollowOldGateway = false
 		if gateway.WhyOwnAddress != "" { // the Gateway needs an address from a pool
-			// Use a large dummy pool. For a Gateway that is referenced but not in the files, lint assumes that it exists, and gives it an address
-			// too.
+			// The real pool is not known yet, so use a made-up one. It is large, because lint also gives an address to each Gateway that a route
+			// references but that is not among the files.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
 		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
@@ -101,7 +104,8 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.CompactJSON(manifest))})
 	}
-	for _, service := range m.patchedServices { // Add these first, because lint uses the first of two objects with the same name.
+	// Add the Services that the migration changes before their originals, because lint uses the first of two objects with the same name.
+	for _, service := range m.patchedServices {
 		add(service)
 	}
 	for _, s := range m.secretManifests() {
@@ -194,18 +198,21 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return level, false // Only the running daemon can tell whether this is a real problem.
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksNonPolicyObject:
-		return report.Alike, m.checkReallyMissing(linted.Missing) // only a note, and only if the cluster lacks the object too
+		// This is only a note. It is left out unless the cluster will really lack the object.
+		return report.Alike, m.checkReallyMissing(linted.Missing)
 	case reason == problem.DoubtfulInput && linted.Field == "":
 		return report.Alike, true // A warning without a field means that the object has an old API version, which the cluster evidently serves.
 	case reason == "NotAllowedByListeners":
-		return report.Alike, true // As an error, this is handled above. Here it only means that lint does not know the namespace's labels.
+		// With the severity Error, this reason has matched an earlier case. As a warning, it only means that lint does not know the labels of the
+		// route's namespace.
+		return report.Alike, true
 	default:
 		return report.Different, true
 	}
 }
 
-// checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. If the input comes from
-// files, the object is assumed to exist, and the report gets a general note about that.
+// checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. That can only be known if the
+// input was read from the cluster. If it comes from files, the object is assumed to exist, and the report gets a general note about that.
 func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	if !m.in.IsFromCluster {
 		m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
@@ -216,10 +223,11 @@ func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	return !isCreatedByPlan
 }
 
-// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o. These are normally o.Routes, the
-// routes that rely on o. If o is itself a converted route, it is o.From, the route that o was made from.
+// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o. If other routes rely on o, as on a
+// policy, these are o.Routes. If o is itself a converted route, the result is o.From, the input route from which o was made.
 func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
-	// A Gateway's finding affects all its routes only if it is an error outside the listeners.
+	// A finding about a Gateway affects all its routes only if it is an error of the whole Gateway. addFinding handles the errors of single
+	// listeners itself.
 	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
 	if o.Kind == "Gateway" && !isErrorOutsideListeners {
 		return nil

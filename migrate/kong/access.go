@@ -21,7 +21,8 @@ import (
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
 	*framework.Object
-	// name is the username, or "NAMESPACE_NAME" if the username is not usable as a key of a Secret.
+	// name is the consumer's username. It becomes a key of a generated Secret. If it is missing, repeated or not valid as such a key, it is
+	// "NAMESPACE_NAME" instead.
 	name    string
 	keys    []framework.Value // API keys
 	groups  []string
@@ -57,7 +58,8 @@ func (c *converter) consumersOf(class string) []*consumer {
 			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
 		for _, field := range object.Key("credentials").Items() {
-			// An unreadable credential might be an acl that puts the consumer into a denied group. So the consumer may not log in at all.
+			// If a credential cannot be read, it might be an acl entry that puts the consumer into a denied group. So drop all of the consumer's
+			// credentials, which keeps it from logging in.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").MarkConverted() // The report need not list the remaining credentials.
@@ -97,7 +99,8 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		} else {
 			user.unusableJWTs = append(user.unusableJWTs, secret)
 		}
-		return true // An unusable JWT credential cannot hide a group, so the consumer keeps its other credentials.
+		// Unlike an unreadable credential, this one is known not to be an acl entry. So the consumer keeps its other credentials.
+		return true
 	case acl:
 		user.groups = append(user.groups, data["group"])
 		return data["group"] != ""
@@ -158,7 +161,7 @@ func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consume
 	for _, user := range r.consumersOf(r.class) {
 		// r.From lists the inputs that the rule is made from, so findings about the consumer now affect this rule.
 		r.From = append(r.From, user.Field)
-		user.Annotation(annotationPrefix + "plugins").MarkConverted() // also for a consumer that cannot log in here
+		user.Annotation(annotationPrefix + "plugins").MarkConverted() // If the consumer cannot log in here, its plugins do not matter.
 		if hasCredential(user) {
 			r.applyConsumerPlugins(user)
 			all = append(all, user)

@@ -63,8 +63,8 @@ func (c *converter) readControllerContainer(container framework.Field) {
 
 func (c *converter) readControllerValues(values framework.Field) {
 	controller := values.Key("ingressController")
-	// Kong's Helm chart "ingress" has the controller's values under the key "controller". They lie outside of values, so start at the root of
-	// the release.
+	// Kong also has a wrapper chart, "ingress". With that chart, the parameter values holds only the proxy's part of the release's values. The
+	// controller's part is under the key "controller", so look it up from the root of the release.
 	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 		controller = wrapped
 	}
@@ -124,7 +124,7 @@ func (c *converter) readProxies() {
 			settings[strings.ToLower(name)] = values.Key("env").Key(name)
 		}
 		c.readSettings(values.Key("env"), settings)
-		if values.Get("deployment.kong.enabled").Peek() != false { // a release may have only the controller
+		if values.Get("deployment.kong.enabled").Peek() != false { // The proxy is enabled unless the release has only the controller.
 			for _, s := range c.ChartExposure(values, values.Key("proxy")) { // like ReadExposure, but from the Helm values
 				c.readSourceRanges(s.Field)
 			}
@@ -145,8 +145,8 @@ func isKongProxy(settings map[string]framework.Field) bool {
 	return settings["database"].Exists()
 }
 
-// readSettings converts the settings of kong.conf, and attaches its findings to the input field at. If a variable gets its value from
-// elsewhere, as with valueFrom, settings contains its name with an empty value.
+// readSettings converts the settings of kong.conf, and attaches its findings to the input field at. settings maps each lower-case name to
+// the field with its value. That value is empty if the variable gets it from elsewhere, as with valueFrom.
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
 	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -187,8 +187,10 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 // readSourceRanges converts loadBalancerSourceRanges of the proxy's Service, or of its Helm values, into a policy.
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
-		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP instead.
-		// A second list cannot be converted either, because all routes get the same single policy.
+		// The ranges cannot be converted in two cases:
+		//   - headgate trusts a proxy in front of it. The ranges check the connection's source, but the policy would then check the
+		//     forwarded client IP instead.
+		//   - An earlier list of ranges has been converted already. All routes share one such policy, so there is no room for a second.
 		if c.trustsProxy || len(c.sourceRangePolicies) > 0 {
 			c.CloseAll(ranges,
 				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")

@@ -49,8 +49,8 @@ func convertIngressMatches(r *framework.Route) {
 	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
-		// Kong compares an ImplementationSpecific path as a string, so /app also matches /apple. StringPrefix makes the framework
-		// preserve that. rule.From[0] is the path's entry in the Ingress.
+		// Kong compares an ImplementationSpecific path as a string, so /app also matches /apple, unlike a PathPrefix. Setting StringPrefix makes
+		// the framework preserve that. rule.From[0] is the path's entry in the Ingress.
 		pathField := rule.From[0]
 		if *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
 			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
@@ -79,8 +79,8 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 }
 
 // regexOfIngressPath returns the regex that Kong makes of a path. If isRegex is false, the path is plain text, and the caller must ignore
-// pattern. Kong's controller inserts Exact and Prefix paths into a regex without escaping them, so metacharacters take effect in those
-// paths too.
+// pattern. Even an Exact or Prefix path can be a regex: Kong's controller inserts it into a regex without escaping it, so any
+// metacharacters in it take effect.
 func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool) {
 	path := pathField.Key("path").Text()
 	pathType := pathField.Key("pathType").Text()

@@ -70,8 +70,10 @@ func (r *rule) globalPlugins() []*framework.Object {
 	})
 }
 
-// mayRestrict reports whether a plugin is enabled, and decides who has access. This is not simply the opposite of isHarmless. Transformers
-// and size limits are not harmless, because a route must not be served without them. But they do not decide who has access.
+// mayRestrict reports whether a plugin is enabled, and may decide who has access. There are three classes of plugins:
+//   - Harmless plugins (isHarmless), such as cors. A route may be served without them.
+//   - Transformers and size limits. A route must not be served without them, but they do not decide who has access.
+//   - All others. Only for these does mayRestrict return true.
 func mayRestrict(plugin *framework.Object) bool {
 	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
@@ -156,11 +158,12 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 	maps.Copy(r.plugins, chosenByType)
 }
 
-// kongMaySkipClusterPlugin reports whether it is uncertain that Kong applies a KongClusterPlugin to this rule. That is the case if the
-// plugin belongs to another ingress class. It is also the case if the plugin has no class, and would override another plugin of its type:
-// choosing the wrong one of the two could weaken access control.
+// kongMaySkipClusterPlugin reports whether it is uncertain that Kong applies a KongClusterPlugin to this rule. There are two such cases:
+//   - The plugin belongs to another ingress class.
+//   - The plugin has no class, and would override another plugin of its type. If Kong does not load it, the other plugin applies, and
+//     choosing the wrong one of the two could weaken access control.
 func (r *rule) kongMaySkipClusterPlugin(plugin *framework.Object, pluginType string) bool {
-	inEffect := r.plugins[pluginType]
+	inEffect := r.plugins[pluginType] // the plugin of this type from an earlier level, or nil
 	if plugin.Kind != kindClusterPlugin || plugin == inEffect {
 		return false
 	}

@@ -59,8 +59,8 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// takesRequestsFrom reports whether s would, after the migration, forward requests that Kong gives to the selector protected. Those
-// requests would then bypass the access checks of protected.
+// takesRequestsFrom reports whether, after the migration, s would get requests that Kong gives to the selector protected, and would forward
+// them without the access checks of protected.
 func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
 	if !wouldBypassChecks || !protected.overlaps(s) {
@@ -70,16 +70,16 @@ func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	if !kongPrefersProtected {
 		return false
 	}
-	// The protected rule has one selector for each of its listeners. It keeps its requests if one of these selectors is on the same listener
-	// as s, and outranks s in headgate too.
+	// Kong gives the requests to the protected rule, so the question is whether headgate does too. That rule has one selector for each of its
+	// listeners. It keeps its requests if one of these selectors is on the same listener as s, and outranks s in headgate.
 	return !slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, s) })
 }
 
 // blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path /a
 // to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
-// rule that responds to exactly /a with 404.
+// rule that responds to exactly /a with 404. In this example, s is the selector of the public rule.
 func (s selector) blockBarePath(all []selector) {
-	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a).
+	// s.StringPrefix is the Ingress path as written (/a/), if Kong compares it as a string. s.literalPrefix is the converted prefix (/a).
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
 		return
 	}
@@ -230,8 +230,9 @@ func (s selector) mayMatch(path string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.literalPrefix, "/")+"/")
 }
 
-// rankInKong returns the selector's sort key in Kong's default router; the higher key wins. The criteria are: the number of kinds of
-// conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the prefix length.
+// rankInKong returns the selector's sort key in Kong's default router, for a comparison with rival; the higher key wins. The criteria are,
+// in this order: the number of kinds of conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the
+// prefix length.
 func (s selector) rankInKong(rival selector) []int {
 	host := s.host
 	regexRank := 0
@@ -241,9 +242,9 @@ func (s selector) rankInKong(rival selector) []int {
 		host = ""
 		length = 0
 	}
-	// Kong ranks regexes above prefixes, and implements an exact path as a regex. For a prefix such as /a, Kong also adds a regex that matches
-	// /a itself. If the rule has a regex-priority, that extra regex can beat the rival's regex or exact path. The prefix then ranks as a regex
-	// too.
+	// Kong ranks regexes above prefixes, and implements an exact path as a regex. A prefix can count as a regex too, because for /a, Kong also
+	// adds a regex that matches exactly /a. That matters only if the rule has a regex-priority, with which this extra regex can beat a rival
+	// that is a regex or an exact path.
 	competesAsRegex := s.regexPriority > 0 && rival.pathType != gatewayv1.PathMatchPathPrefix
 	if s.pathType != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
@@ -274,8 +275,8 @@ func (s selector) rankInHeadgate() []int {
 	return []int{hostRank, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
 
-// keepsRequestsOf reports whether s is the same match as protected, is on the same listener as rival, and outranks rival in headgate.
-// The protected requests then still go to the right rule.
+// keepsRequestsOf reports whether s keeps rival from taking the requests of protected in headgate. For that, s must be a selector of the
+// same rule and match as protected, must be on the same listener as rival, and must outrank rival.
 func (s selector) keepsRequestsOf(protected, rival selector) bool {
 	if s.rule != protected.rule {
 		return false

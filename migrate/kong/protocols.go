@@ -11,8 +11,9 @@ import (
 
 const statusFound, statusUpgradeRequired = 302, 426
 
-// shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves every Ingress on both
-// protocols. Without the added listener, the HTTPS requests for this Ingress would go to the other Ingress.
+// shareTLS adds an HTTPS listener to each converted Ingress that requires HTTPS, or whose host another Ingress serves over HTTPS. Kong
+// serves every Ingress on both protocols. For example, one Ingress has a.test/ with a certificate, and another has a.test/admin without
+// one. Without the added listener, HTTPS requests for /admin would go to the first Ingress.
 func shareTLS(routes []*framework.Route) {
 	// r.On lists the listeners of a converted Ingress. The first is for HTTP, and any further one is for HTTPS. The list is empty for a route
 	// that already was a Gateway API route.
@@ -26,10 +27,10 @@ func shareTLS(routes []*framework.Route) {
 			secure = append(secure, r)
 		}
 	}
-	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
+	for i := 0; i < len(secure); i++ { // A route that gets HTTPS joins the list, because it may have further hosts to share.
 		for _, r := range routes {
-			// Add HTTPS to an HTTP-only route on the same Gateway in two cases. The route may be secure[i] itself, which requires HTTPS but has no
-			// listener for it yet. Or the route may share a host with secure[i].
+			// Add HTTPS to each HTTP-only route on the same Gateway that shares a host with secure[i]. If secure[i] is in the list because it
+			// requires HTTPS, it has no listener for HTTPS yet, and gets one here too.
 			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != secure[i].On[0].Gateway {
 				continue
 			}

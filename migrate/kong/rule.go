@@ -37,15 +37,17 @@ type rule struct {
 	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// accessFingerprint is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text
-	// that identifies it.
+	// accessFingerprint is equal for rules with the same access control, and "" for a rule without any. Each access check appends a text that
+	// identifies it. keepPrecedence compares the fingerprints of overlapping rules, so that no request ends up at a rule with other checks
+	// than in Kong.
 	accessFingerprint string
 }
 
 // rulesOf creates the rules of a route.
 //
-// It also records in c.referencedPluginsByClass which plugins the rules reference. That is needed later for the plugins of consumers. In
-// Kong, such a plugin normally applies on all routes. But if some routes reference it too, it applies only on those.
+// It also records in c.referencedPluginsByClass which plugins the rules reference. That is needed later for the plugins that a consumer (an
+// API client) references. In Kong, such a plugin normally applies to that consumer on all routes. But if some routes reference it too, it
+// applies only on those.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -120,9 +122,9 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	// The following annotations may restrict access, and are not converted. Nothing reads them, so the framework later makes the rule fail
-	// closed. Extend accessFingerprint too, so that the rule counts as protected, and no public rule takes its requests. The name of Kong's
-	// API group (kongAPIGroup) is in the list because an old annotation has the same name.
+	// The following annotations may restrict access, and are not converted. They need no call of failClosed: the framework itself makes a rule
+	// fail closed for an annotation that was never read. But accessFingerprint must show that the rule is protected, so that no public rule
+	// takes its requests. The last entry, "configuration.konghq.com", is an old annotation that is named like Kong's API group.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
@@ -164,7 +166,9 @@ func (r *rule) findService() {
 			noteIgnored(service, routeAnnotations) // on a Service, Kong ignores the annotations that are meant for routes
 			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
-				if service != r.service { // Only the first Service's annotations are read. Mark the others, which are compared with them below.
+				// The conversion reads only the annotations of r.service. Those of the other Services must be the same, as the test after the loop
+				// verifies, so they count as converted too.
+				if service != r.service {
 					service.Annotation(name).MarkConverted()
 				}
 			}
@@ -187,7 +191,8 @@ func (r *rule) reportMissingService(namespace, name string) {
 			return
 		}
 	}
-	// Check whether the Service could reference a restricting plugin: one in its namespace, or a cluster plugin that is not global.
+	// Check whether the input has a plugin that restricts access, and that the Service could reference: one in its namespace, or a
+	// cluster-wide plugin. A global plugin does not count, because it applies whether or not the Service names it.
 	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *framework.Object) bool {
 		isVisible := plugin.Namespace == "" || plugin.Namespace == namespace
 		return isVisible && plugin.Labels["global"] != "true" && mayRestrict(plugin)

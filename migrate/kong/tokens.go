@@ -26,8 +26,8 @@ type signer struct {
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
-	// In Kong's Secret, the entry "key" holds the issuer, not a key. Assume first that tokens are verified with a public key, and switch to
-	// the shared secret if the algorithm is HS256 or one of its relatives.
+	// Despite its name, the entry "key" of Kong's Secret holds the issuer. The signing key is in the entry "rsa_public_key", or, for HS256 and
+	// its relatives, in the entry "secret". The code prepares the first case, and overwrites the result in the second.
 	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
 	s.keyRef.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
@@ -41,8 +41,8 @@ func readSigner(data map[string]string, secretRef framework.Value) (signer, bool
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
-// convertJWT creates one authentication method for each credential that the acl plugin allows. Each issuer then has only its own key, so
-// no consumer can sign tokens for another.
+// convertJWT creates the authentication methods for the credentials of those consumers that Kong's acl plugin allows, if the rule has one.
+// Each method pairs one issuer with its own key, so no consumer can sign tokens for another.
 func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
@@ -77,8 +77,8 @@ func (r *rule) convertJWT(config framework.Field) {
 				return
 			}
 			issuerDiffersFromName = issuerDiffersFromName || s.issuer != user.name
-			// Copy the key into the namespace of the main Gateway, where the policy will be. The new Secret has the key under the
-			// entry s.file.
+			// A policy reads Secrets only from its own namespace, which will be that of the main Gateway. So copy the key into a new Secret there,
+			// under the entry s.file.
 			mainGateway := r.Gateway("")
 			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
 			secret := r.RequestSecret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})

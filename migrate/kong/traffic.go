@@ -34,8 +34,8 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	if slices.Contains(r.routePlugins, plugin) {
 		return // A plugin that the route itself names has a counter for that route.
 	}
-	// Identify Kong's counter by the plugin and its Service. referencedPlugins lists the plugins that the route or its Service names. The
-	// route does not name this plugin, so a plugin in that list belongs to the Service.
+	// The plugin is thus either global, or named by the route's Service. r.referencedPlugins tells which: it lists the plugins that the route
+	// or its Service names. Kong's counter is identified by the plugin and that Service.
 	var service *framework.Object // stays nil for a global plugin
 	if slices.Contains(r.referencedPlugins, plugin) {
 		service = r.service
@@ -69,6 +69,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 			config.Key(name).MarkConverted()
 		}
 	}
+	// A finding can be attached to a field that is absent, so the else branch also covers the default.
 	if field := config.Key("hide_client_headers"); field.Bool() {
 		field.Differs("clients get the headers RateLimit-Limit, RateLimit-Remaining and RateLimit-Reset")
 	} else {

@@ -176,7 +176,8 @@ func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.
 		selectsPods := target.selectedBy(&policy.Spec.PodSelector)
 		allowsHost := rulesAdmit(policy.Spec.Ingress, edge, target)
 		someAllows = someAllows.or(selectsPods.and(allowsHost))
-		// A policy that allows this host is harmless, even if we cannot tell whether it selects the pods.
+		// Does this policy isolate the pods from the host? Not if it certainly allows the host. In that case it does no harm, even if it is
+		// unknown whether it selects the pods.
 		if selectsPods != no && allowsHost != yes {
 			someIsolates = someIsolates.or(selectsPods)
 			suspects = append(suspects, policy.Name)

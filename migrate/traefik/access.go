@@ -17,16 +17,16 @@ import (
 // The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
 // installation that uses the middleware.
 
-// reliesOnUntrustedProxy reports whether an ipStrategy assumes a proxy in front of Traefik that may be missing from trustedProxies, the
-// proxies that Traefik's entry points (listening ports) trust.
+// reliesOnUntrustedProxy reports whether an ipStrategy assumes a proxy in front of Traefik that headgate would not know about. headgate
+// learns only the addresses in trustedProxies, which are those that Traefik's entry points (listening ports) trust.
 //
 // An ipStrategy picks the client IP from X-Forwarded-For. With a depth, it takes the address at that position from the right. Otherwise it
 // takes the last address that is not in excludedIPs, which therefore lists the proxies.
 func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) bool {
-	if depth > 1 { // a chain of proxies, whose addresses the middleware does not name
+	if depth > 1 { // There is a chain of proxies, and the middleware does not name them, so some may be missing from the list.
 		return true
 	}
-	if depth == 1 { // a single proxy
+	if depth == 1 { // There is a single proxy. If any address is trusted, assume that it is that proxy's.
 		return len(trustedProxies) == 0
 	}
 	return slices.ContainsFunc(excludedIPs, func(network string) bool { return !slices.Contains(trustedProxies, network) })
@@ -43,11 +43,14 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	switch {
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
-		// headgate would mistake that proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
+		// headgate would mistake the unknown proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get
+		// in.
 		strategy.FailClosed("headgate finds the client by the addresses of the proxies; " +
 			"list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
-	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
+	case depth <= 0 && len(excluded) == 0:
+		// Without a strategy, Traefik checks the address of the connection. headgate uses one client IP for all checks, so chooseClientIPSource
+		// later needs to know which kinds of checks there are.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
 	default:
 		t.checksForwardedIP = true

@@ -140,8 +140,8 @@ func sameBackends(a, b *service) bool {
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
 // For example, the exempt steps [compress] and the fallback steps [login, compress] give [login except clients, compress].
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
-	// A step that has no field set except from does nothing. It only records an input field that the router depends on. All such steps are
-	// kept.
+	// A step that has no field set except from does nothing. It only records an input field that the router depends on. Such steps are taken
+	// over from both routers, and are ignored in the comparison.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
 	// Each of the exempt router's steps that has an effect must also occur in the fallback, in the same order. unmatched holds those that have
 	// not been found there yet.
@@ -157,7 +157,8 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 		switch {
 		case !hasEffect(st):
 			steps = append(steps, st)
-		case len(unmatched) > 0 && unmatched[0] == st: // Both routers have this step.
+		case len(unmatched) > 0 && unmatched[0] == st:
+			// Both routers have this step. Comparing pointers is enough, because each middleware is converted only once, and then cached.
 			steps = append(steps, st)
 			unmatched = unmatched[1:]
 		case st.restrictsAccess && st.policy != nil: // Only the fallback has this check, so copy its policy and add the exception.

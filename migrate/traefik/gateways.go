@@ -31,8 +31,9 @@ func (t *translation) gatewayAPIInstallation() *installation {
 	return t.installations[0]
 }
 
-// entryPointAt returns the exposed entry point with the given container port or external port (publicPort), or nil. It accepts both,
-// because the listeners of a Traefik Gateway name the container port, while converted listeners have the external port.
+// entryPointAt returns the exposed entry point with the given port, or nil. The port may be the container port, such as 8443, or the
+// external port (publicPort), such as 443. Both occur, because a listener of a Traefik Gateway names the container port until
+// attachToParent converts it.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
 		isExposed := e.publicPort != 0
@@ -46,7 +47,7 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 
 // isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
 func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
-	// An assumed installation is missing from the input, so its ports are unknown. On the host network, all ports are reachable.
+	// If the input lacks the installation (in.assumed), its ports are unknown. On the host network, all ports are reachable.
 	if in.assumed || in.from.Get("hostNetwork").Bool() {
 		return false
 	}
@@ -142,7 +143,8 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 	listeners := gateway.ListenersOf(a.route, ref)
 	for j, listener := range listeners {
 		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
-		listeners[j].Port = port // The slice belongs to the converted Gateway, so this also changes the port in the output.
+		// The slice belongs to the converted Gateway, so this changes the port in the output. The loop's copy, listener, keeps the original port.
+		listeners[j].Port = port
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
 		// Skip the listeners that ref does not select, and those whose protocol does not fit the kind of the route.
 		if !selectsListener(ref, listeners[j]) || isHTTP != a.route.IsHTTP() {
@@ -192,8 +194,8 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	for i, ref := range parents {
 		adapter.attachToParent(ref, gateways[i])
 	}
-	// If the route's Gateway is missing from the input, route.On lists the listeners to generate. Move each of them that redirects all
-	// requests from this route to the redirect route.
+	// If the route's Gateway is missing from the input, the migration generates one, and route.On lists the listeners that it needs for this
+	// route. If such a listener's entry point redirects all requests, hand the listener over to the redirect route.
 	route.On = slices.DeleteFunc(route.On, func(l framework.Listener) bool {
 		redirectRoute := adapter.applyEntryPoint(l.Port, l.Protocol, l.Passthrough)
 		if redirectRoute != nil {
@@ -241,7 +243,8 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
 		ruleInInput := routeRule.From[0]
-		// Simulate the middlewares to find the branches. With mustNotFallThrough, the branches cover all paths of the rule.
+		// Simulate the middlewares to find the branches. mustNotFallThrough makes the branches cover all paths of the rule, so a single branch
+		// means that all paths are treated alike.
 		middlewares := chain{steps: steps, from: ruleInInput, mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
 		branches := middlewares.branches(match, scheme, defaultPorts[scheme])

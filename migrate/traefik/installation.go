@@ -29,9 +29,11 @@ type installation struct {
 	// from is the pod spec or the Helm values. If the input has neither, assumed is true and the chart's defaults are used.
 	from    framework.Field
 	assumed bool
-	// hasFlags is true if Traefik has command-line flags. It then ignores options in environment variables.
+	// hasFlags is true if Traefik has command-line flags. Traefik then ignores options in environment variables, so it does not matter if the
+	// input lacks a ConfigMap or Secret that envFrom names.
 	hasFlags bool
-	// gateway is the label of the Gateway that is generated for the installation. The first installation uses the main Gateway, "".
+	// gateway is the label that identifies the Gateway which is generated for the installation. The first installation uses the main Gateway,
+	// whose label is "".
 	gateway     string
 	entryPoints []*entryPoint
 	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
@@ -49,7 +51,7 @@ type entryPoint struct {
 	// publicPort is the port that clients use, or 0 if the entry point is not exposed.
 	publicPort, containerPort int
 	udp                       bool
-	// service names the Service that exposes the entry point, unless that is the main Service.
+	// service is set if the entry point is exposed by an additional Service that needs a Gateway of its own. It is then that Gateway's label.
 	service string
 
 	routers       []*router // for HTTP
@@ -141,10 +143,10 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 }
 
 // readExposure handles a chart whose main Service is private, for example of the type ClusterIP. There are two cases:
-//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then recorded in privateServices,
+//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then marked in privateServices,
 //     so that its ports are ignored.
-//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. ChartExposure detects that,
-//     and makes them fail closed.
+//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. The main Service stays
+//     unmarked, so t.ChartExposure is called, which makes the routes fail closed. For a public Service, that call restricts nothing.
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
@@ -223,7 +225,8 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.publicPort = cmp.Or(port, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
-		// Helm values have no pod spec, so there are no container ports to pass. The chart names the container port after the entry point.
+		// Helm values have no pod spec, so the list of container ports is nil. The chart names each container port after its entry point, so a
+		// Service can still target it by that name.
 		e.setPortFromServices(in.replacementServices, nil, e.name)
 	}
 }
@@ -263,8 +266,8 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			return
 		}
 	}
-	// No Service targets the entry point. On the host network, clients use the container port. If the input has no Services at all,
-	// assume the chart's port mapping.
+	// No Service targets the entry point. A host port, if one was found above, stays. Otherwise clients use the container port if Traefik is
+	// on the host network. Failing that, if the input has no Services at all, assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
 	if e.publicPort != 0 || e.isInternal() {
 		return

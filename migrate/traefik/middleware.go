@@ -39,8 +39,8 @@ type step struct {
 	*urlTransform // nil unless the middleware rewrites the path or redirects
 }
 
-// allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it asks about a route that matches every
-// host. That is allowed only if the step has no allowedHosts.
+// allowsHosts reports whether the step lets requests for all these hosts pass. An empty list stands for every possible host, as it does in
+// a route. In that case, the result is true only if the step has no allowedHosts.
 func (st *step) allowsHosts(hosts ...string) bool {
 	if len(st.allowedHosts) == 0 {
 		return true
@@ -50,7 +50,7 @@ func (st *step) allowsHosts(hosts ...string) bool {
 			return false
 		}
 	}
-	return len(hosts) > 0 // The step limits the hosts, so it does not allow a route that matches every host.
+	return len(hosts) > 0 // The step limits the hosts, so it does not allow the empty list.
 }
 
 type header struct{ name, value string }
@@ -95,7 +95,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 		refField.FailClosed("Traefik finds no %s by this name; write NAMESPACE-NAME@kubernetescrd", kind)
 	case len(found) == 0:
 		refField.FailClosed("%s %s is not in the input; add it, and convert again", kind, name)
-	case found[0].Namespace != found[len(found)-1].Namespace: // For example, a-b-c can mean a/b-c or a-b/c.
+	case found[0].Namespace != found[len(found)-1].Namespace: // A qualified name is ambiguous: a-b-c can mean a/b-c or a-b/c.
 		refField.FailClosed("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
 	case !s.scopeOf("kubernetescrd").Includes(found[0]): // scopeOf returns the namespaces and labels that this provider of Traefik watches.
 		refField.FailClosed("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
@@ -265,8 +265,10 @@ func convertRateLimit(config framework.Field) framework.Map {
 		return nil
 	}
 	// headgate has no burst setting. Instead, a client may send all requests of one window at once, so a longer window allows a larger burst.
-	// The window is normally a second. It is a minute if Traefik's period is that long, or if the requests of one second would not cover
-	// Traefik's burst. It is an hour if the rate is below one request per minute.
+	// The window is:
+	//   - an hour, if the rate is below one request per minute;
+	//   - a minute, if Traefik's period is at least that long, or if Traefik's burst is more than the requests of one second;
+	//   - a second otherwise.
 	burst := config.Get("burst")
 	burstSize := max(1, burst.Int())
 	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize) // requests per second < burstSize

@@ -15,9 +15,11 @@ import (
 // This file converts Traefik's rewrite and redirect middlewares. Traefik can chain them and use regular expressions, but a Gateway API
 // rule has at most one such filter, which replaces a prefix or the whole path with fixed text.
 //
-// So the converter simulates the chain on sample paths around each literal that the middlewares mention. Each range of paths that behaves
-// the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into /k7q, which gives "replace /api with /".
-// The entry point is chain.branches. A step is one converted middleware; it embeds a *urlTransform, which is nil unless the middleware
+// So the converter simulates the chain on sample paths. It chooses them around each "literal", a fixed path that a middleware mentions,
+// such as /api. Each range of paths that behaves the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into
+// /k7q, which gives "replace /api with /".
+//
+// Start reading at chain.branches. A step is one converted middleware. It embeds a *urlTransform, which is nil unless the middleware
 // rewrites or redirects.
 //
 // A framework.Field is a field of the Traefik configuration. Three of its methods add a finding to the migration report: Note
@@ -25,7 +27,7 @@ import (
 
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
-	run func(*request)
+	run func(*request) // applies the middleware to a request
 	// literalPaths and literalHosts are the fixed texts in the middleware's patterns, such as "/docs/" and "old.example".
 	literalPaths, literalHosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
@@ -109,7 +111,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 			return true
 		})
 	}
-	// The only remaining kind is redirectRegex.
+	// The only remaining kind is redirectRegex. Its pattern sees the whole URL, and it redirects only if the URL changes.
 	status := redirectStatus(config.Get("permanent").Bool())
 	return newRegexTransform(config, []string{config.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 		if to := re.ReplaceAllString(r.url(), replacement); to != r.url() {
@@ -187,7 +189,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 //	stripPrefix /api:    {oldPrefix: "/api", path: ""}
 //	replacePath /index:  {replacesWholePath: true, path: "/index"}
 //
-// The other fields of the embedded request describe a redirect. The zero value changes nothing.
+// So path is the replacement for oldPrefix, or for the whole path. The other fields of the embedded request describe a redirect, or hold
+// the value for X-Forwarded-Prefix. The zero value changes nothing.
 type effect struct {
 	request
 	oldPrefix         string
@@ -227,8 +230,8 @@ type simulation struct {
 	ranges []pathRange
 }
 
-// run passes a path through the steps. The result is reduced to what a filter needs, so that results can be compared with ==. It has a
-// scheme and a port only for a redirect, and a host only for a redirect to another host.
+// run passes a request with the given path through the steps. The result keeps only what a filter needs, so that results can be compared
+// with ==. It has a scheme and a port only for a redirect, and a host only for a redirect to another host.
 func (s *simulation) run(path string) request {
 	r := s.start
 	r.path = path
@@ -310,7 +313,8 @@ func (s *simulation) findRanges() bool {
 		s.probeExactPath(withLeadingSlash(base), literal)
 		s.probeExactPath(base+"/", literal)
 	}
-	// Each redirect needs a valid target. A target host that contains the sample text depends on the request, which no filter can express.
+	// Each redirect needs a valid target. request.redirect marks an invalid one with an empty scheme. A target host that contains the sample
+	// text was built from the request's own path or made-up host, which no filter can express.
 	for _, p := range s.ranges {
 		redirects := p.redirectCode != 0
 		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
@@ -335,6 +339,7 @@ func (s *simulation) probeBelowLiteral(literal string) (convertible bool) {
 		e.path = strings.TrimSuffix(e.path, "/"+sampleText) // If /api/k7q has become /v2/k7q, the new prefix is /v2.
 	}
 	s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, prefix), effect: e, literal: literal, sample: first})
+	// A filter appends the rest of the path to the new prefix, so that prefix cannot contain a query or a fragment.
 	prefixHasQueryOrFragment := !e.replacesWholePath && strings.ContainsAny(e.path, "?#")
 	return s.predicts(first, second) && !prefixHasQueryOrFragment
 }
@@ -375,7 +380,7 @@ type branch struct {
 type chain struct {
 	steps []*step
 	from  framework.Field // the rule in the input, which gets the findings for the migration report
-	// mustNotFallThrough is true if the rule's requests must not fall through to another rule, for example because it checks access.
+	// mustNotFallThrough is true if no other rule may get any of the rule's requests, for example because the rule checks access.
 	mustNotFallThrough bool
 }
 
@@ -427,15 +432,15 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 			}
 			continue
 		}
-		// For the literal /api, an unconvertible range has either paths such as /x/api, or paths such as /apix (a partial segment). Neither gets
-		// a branch. They only get a finding in the report.
+		// The range is unconvertible, so it gets no branch, but only a finding in the report. Its paths end up in a less specific range. For the
+		// literal /api, it has either paths such as /x/api, or paths such as /apix (a "partial segment").
 		if !p.paths.IsPartialSegment() {
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
 			continue
 		}
 		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
-			// The match has only paths such as /apix. It checks no access, so leave them to other rules.
-			// PrefixDiffers builds the message from the prefix, from what happens to those paths, and from the reason.
+			// The match has only paths such as /apix, and its rule checks no access. Stop here, so that no branch covers these paths, and other
+			// rules get them. PrefixDiffers builds the message from the prefix, from what happens to the paths, and from the reason.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
 		}
@@ -445,8 +450,9 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 	return all
 }
 
-// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query and may drop it.
-// headgate's redirect filter keeps the query, unless the target path ends in "?".
+// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query, and may drop it.
+// headgate's redirect filter keeps the query, unless the target path ends in "?". So the function simulates the range's sample with and
+// without a query, and appends "?" if Traefik drops the query. It also reports two cases in which headgate will differ.
 func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	if p.redirectCode == 0 || !p.replacesWholePath {
 		return p.effect

@@ -35,9 +35,9 @@ func (t target) mayRejectClients() bool {
 	return anyRestrictsAccess(t.steps) || t.allowedClients != "" || t.deniedClients != ""
 }
 
-// interchangeable reports whether it is acceptable that the target second gets requests which the target first also matches. That holds for
-// two routers of equal priority, because Traefik leaves their order undefined. It does not hold if the requests would then bypass the
-// access checks of first.
+// interchangeable reports whether it is acceptable that requests for the target first go to the target second instead. rule.Order asks this
+// when the matches of two claims overlap. It is acceptable for two different routers of equal priority, because Traefik leaves their order
+// undefined, unless the requests would then bypass the access checks of first.
 func interchangeable(first, second target) bool {
 	if first == second {
 		return true
@@ -82,7 +82,8 @@ func (e *entryPoint) newRedirectRouter() *router {
 	permanent := e.option(prefix+"permanent").value != "false"
 	redirect := redirectToScheme(scheme, port, redirectStatus(permanent))
 	matchAll := rule.Match{}
-	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
+	// The option comes from Traefik's workload or Helm release, so that object becomes the route's source. The report lists a source's fields
+	// that were not converted. These fields have nothing to do with the route, so mark all of them as converted.
 	to.from.Object().MarkConverted()
 	return &router{
 		source: to.from.Object(), from: to.from, matches: []rule.Match{matchAll}, priority: cmp.Or(priority, math.MaxInt),
@@ -135,7 +136,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 			tlsFields = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
 		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, tlsFields)
-		route.Installation = e.model // the Traefik deployment that serves the route today
+		route.Installation = e.model // the Traefik deployment that serves the route before the migration
 		t.addRule(route, claim, scheme)
 	}
 }
@@ -165,7 +166,7 @@ func (t *translation) routersForScheme(e *entryPoint, scheme string) (routers []
 // backends.
 func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	handler := claim.Target
-	matchesAllPaths := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) // the empty Match stands for all requests
+	matchesAllPaths := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) // The empty Match stands for all requests.
 	onlyMatchesHeaders := matchesAllPaths && claim.Method == "" && len(claim.Query) == 0
 	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
@@ -185,7 +186,8 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	return ""
 }
 
-// claimsOf expands routers, which are sorted by descending priority, into claims in the same order.
+// claimsOf expands routers, which are sorted by descending priority, into claims in the same order. With HTTPS, each exact hostname gets a
+// listener of its own, and claimsFor needs the list of these hostnames.
 func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
 	var exactHTTPSHosts []rule.Host
 	for _, r := range routers {
@@ -246,14 +248,17 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	return m
 }
 
-// chain returns the router's middlewares for a match, and records whether they or a ClientIP matcher restrict access.
+// chain returns the router's middlewares for a match. If they or a ClientIP matcher restrict access, the chain records that its requests
+// must never fall through to another rule.
 func (r *router) chain(m rule.Match) chain {
 	matchesOnClientIP := m.ClientIP != "" || len(m.DeniedClientIPs) > 0
 	return chain{steps: r.steps, from: r.from, mustNotFallThrough: r.restrictsAccess() || matchesOnClientIP}
 }
 
-// clientsOf returns the comma-separated networks that may use a match, or "" for all clients. A rule such as ClientIP(a) || ClientIP(b) has
-// one match for each network. For either of these matches, the result is "a,b".
+// clientsOf returns the comma-separated networks that may send the requests of a match, or "" for all clients.
+//
+// A rule such as ClientIP(a) || ClientIP(b) was expanded into two matches, which differ only in their network. Gateway API cannot tell them
+// apart, so both must allow both networks, and the result for either is "a,b".
 func (r *router) clientsOf(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {

@@ -16,8 +16,9 @@ import (
 // is the rewrite or redirect that the steps cause together. A branch is a request match with its effect. For example, a router for all
 // paths with stripPrefix /api has one branch for /api, which removes that prefix, and one branch without effect for the other paths.
 //
-// A rule's From lists the input fields from which it was converted. From[0] is the router's field, and the middlewares follow.
-// On such a field, Note and Differs add a line to the migration report, and FailClosed also makes the rule reject all requests.
+// A rule's From lists the fields of the input manifests from which it was converted. From[0] is the router's field, and the middlewares
+// follow. Such a field has three methods that add a line to the migration report: Note informs, Differs warns of a change in behavior, and
+// FailClosed also makes the rule reject all requests.
 
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
 // the route already has an otherwise identical rule, only the match is added to that rule.
@@ -30,21 +31,22 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	if handler.allowedClients != "" || handler.deniedClients != "" {
 		routeRule.Policies = append(routeRule.Policies, t.clientIPPolicy(handler))
 	}
-	// A "headers" middleware can limit the hostnames. Traefik returns 500 for other hosts, and so does a rule without backends.
+	// A "headers" middleware can limit the hostnames with allowedHosts. Traefik returns 500 for other hosts, and so does a rule without
+	// backends.
 	for _, middleware := range handler.steps {
 		switch {
 		case middleware.allowsHosts(claim.Host.Name): // nothing to change
 		case claim.Host.IsExact():
 			routeRule.BackendRefs, routeRule.Filters = nil, nil
 			handler.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
-		default: // The rule matches many hostnames, so it fails closed.
+		default: // The rule has a wildcard or no hostname, so some of its hosts may be allowed and others not. A rule cannot express that.
 			handler.from.FailClosed("allowedHosts of its middleware does not list the host")
 		}
 	}
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
 	for _, existing := range route.Rules {
-		// Compare the new rule with each existing rule. Copy the existing rule's matches first, so that they make no difference. A rule that
-		// replaces a prefix may have only one match, so it is never merged.
+		// Merge the new rule into an existing rule if the two differ only in their matches. To let DeepEqual ignore the matches, give the new
+		// rule those of the existing rule for the moment. A rule that replaces a prefix may have only one match, so it is never merged.
 		routeRule.Matches = existing.Matches
 		if !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
 			existing.Matches = append(existing.Matches, claim.ToGatewayAPI())
@@ -65,16 +67,20 @@ func (t *translation) clientIPPolicy(handler target) *framework.Policy {
 		clients["deny"] = toCIDRs(commaList(handler.deniedClients))
 	}
 	matchField := handler.from.Get("match")
-	t.connectionIPChecks = append(t.connectionIPChecks, matchField) // ClientIP tests the connection's address, not X-Forwarded-For.
+	// Record that this check tests the connection's address, and not X-Forwarded-For. chooseClientIPSource later uses that to decide whether
+	// headgate may trust the header.
+	t.connectionIPChecks = append(t.connectionIPChecks, matchField)
 	matchField.Differs("clients that ClientIP does not match get 403, and no other route")
 	return t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients})
 }
 
-// pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
-// modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
+// pathModifier returns the path change for a branch's filter. The modifier is nil if the path is unchanged. The second result is false if
+// no filter can express the change, which happens if a prefix must be replaced in a match by regular expression.
 func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
+	// b.Path is the path condition of the branch's match. The lower-case b.path belongs to its effect: it is the text that takes the place of
+	// b.oldPrefix, or of the whole path.
 	kind, matchedPath := b.Path.ToGatewayAPI()
-	replacement := b.path // The effect puts this text in place of b.oldPrefix or of the whole path. b.Path is the match's path condition.
+	replacement := b.path
 	switch {
 	case !b.replacesWholePath && replacement == b.oldPrefix:
 		return nil, true
@@ -107,18 +113,19 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	routerField := routeRule.From[0]
 	var requestHeaders []header
 	for i, middleware := range steps {
-		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
+		// Traefik shows an authentication server the request as the earlier middlewares have changed it, but headgate shows it the original
+		// request. A different path could change the server's decision, so the rule fails closed. Different headers get only a note.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
 			routerField.FailClosed(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
 			routerField.Note("its authentication server gets the headers before they are changed")
 		}
-		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
+		routeRule.From = append(routeRule.From, middleware.from) // If the middleware's field fails closed, the rule then does too.
 		requestHeaders = append(requestHeaders, middleware.requestHeaders...)
 		// If this middleware passes the user's identity in a header such as X-User, it overwrites any earlier edit of that header.
 		requestHeaders = withoutHeaders(requestHeaders, middleware.identityHeaders)
-		// A redirect keeps only the policies that restrict access.
+		// A rule that redirects needs only the policies that restrict access. Others, such as compression, would have nothing to do.
 		needsPolicy := !redirects || middleware.restrictsAccess
 		if middleware.policy != nil && needsPolicy && !slices.Contains(routeRule.Policies, middleware.policy) {
 			routeRule.Policies = append(routeRule.Policies, middleware.policy)
@@ -133,7 +140,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routeRule.Retry = middleware.retry
 		}
 	}
-	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // The method ResponseHeaders returns the filter to edit.
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // ResponseHeaders is a method that returns the filter.
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil

@@ -12,9 +12,10 @@ import (
 // This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
 // created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
 //
-// install.get returns one of Traefik's options by its lower-case key, with its value and the input field that it comes from. It marks
-// the option as converted. install.model is the migration framework's record of the installation, which entry points reach as e.model.
-// An "assumed" installation is missing from the input, and is taken to have the Helm chart's defaults.
+// An installation is one deployment of Traefik. install.get returns one of its options by the lower-case key, with the value and the input
+// field that it comes from, and marks the option as converted. install.model is the migration framework's record of the installation. An
+// entry point embeds its installation, so e.model is the same record. An "assumed" installation is missing from the input, and is taken to
+// have the Helm chart's defaults.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(install *installation) {
@@ -34,6 +35,7 @@ func (t *translation) register(install *installation) {
 	// Call scopeOf only for its side effect: it marks the provider's options as converted, even if the input has no Traefik custom resources.
 	install.scopeOf("kubernetescrd")
 	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
+	// If WhyPrivateByDefault is set, the framework converts the Ingresses instead of serving them in place. RisksInPlace are only warnings.
 	install.model.WhyPrivateByDefault = install.privateDefaultReason()
 	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
@@ -159,13 +161,14 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	return t.addAssumedInstallation(class), false
 }
 
-// addGatewayChecks turns the entry point's access control middlewares into checks for every route on its port.
+// addGatewayChecks tells the migration framework about the entry point's access control middlewares, which apply to every route on its
+// port. The framework calls such a restriction a check.
 func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware that restricts access becomes a check in two cases: it was converted to a policy, or it could not be converted and makes
-		// its routes fail closed (ClosesRoutes). If the user has accepted an unconverted middleware as harmless, neither is the case.
+		// A middleware that restricts access becomes a check if it was converted to a policy, or if it makes its routes fail closed because it
+		// could not be converted (ClosesRoutes). That leaves out only an unconverted middleware that the user has accepted as harmless.
 		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
@@ -173,8 +176,9 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	}
 }
 
-// noteDefaultTLSOptions records the TLS options that a new Ingress would get. If they ask for client certificates, the class cannot be
-// migrated in place, because headgate cannot require client certificates for a whole Ingress class.
+// noteDefaultTLSOptions records the TLS options that a new Ingress would get, because somebody could add access control to them after the
+// migration. If they ask for client certificates already, the class cannot be migrated in place: headgate cannot require client
+// certificates for a whole Ingress class.
 func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.publicPort != 443 {
 		return

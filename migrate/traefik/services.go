@@ -43,8 +43,8 @@ type servicePort struct {
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	combined := &service{}
 	total := 0.0
-	// Each member's backends get their part of the member's weight. For example, a member with 3 of 4 weight units and two equal backends
-	// gives each of them the share 0.375.
+	// The backends of a member divide the member's part of the traffic among themselves. For example, the members have the weights 3 and 1,
+	// and the first has two equal backends. Each of these gets the share 0.75 * 0.5 = 0.375.
 	weight := func(ref framework.Field) float64 {
 		if !ref.Get("weight").Exists() {
 			return 1
@@ -85,7 +85,7 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 func (t *translation) readService(s scope, ref framework.Field, depth int) *service {
 	name := ref.Get("name").Text()
 	namespace := cmp.Or(ref.Get("namespace").Text(), s.namespace)
-	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} { // These options are dropped without a finding.
+	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} { // These options are dropped without a line in the report.
 		ref.Get(key).MarkConverted()
 	}
 	if ref.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
@@ -121,8 +121,8 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 			o.Annotation(key).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	// Report any strategy other than round robin, which Traefik calls "wrr" or "RoundRobin". The substring test also accepts a missing
-	// strategy, because every string contains "".
+	// Report any strategy other than round robin, which Traefik calls "wrr" or "RoundRobin". The arguments of Contains are in the right order:
+	// it looks for the strategy in the list of these two names. That also accepts a missing strategy, because every string contains "".
 	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
@@ -246,9 +246,11 @@ func (t *translation) convertTransport(
 			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}},
 		})
 	}
-	// transport is the spec of the ServersTransport. Until one is found, it is an absent field, made by looking up a key that never exists.
+	// transport is the spec of the ServersTransport, the Traefik object with the settings for backend connections. It starts as an absent
+	// field, which is obtained by looking up a key that never exists. Every field below an absent field is absent too.
 	transport := schemeField.Key("none")
-	// s.get reads Traefik's static configuration. If the input lacks that configuration (s.assumed), assume that Traefik does not verify.
+	// s.get reads Traefik's static configuration. If the input lacks that configuration (s.assumed), assume that Traefik does not verify the
+	// certificates of backends.
 	skipsVerification := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
@@ -271,7 +273,7 @@ func (t *translation) convertTransport(
 	case scheme == "h2c":
 		result.h2cBackends = []servicePort{backend}
 	case scheme != "https": // plain HTTP/1
-		t.http1Ports[backend] = true // only records that some router uses HTTP/1 on this port
+		t.http1Ports[backend] = true // chooseRouteKind warns if another router needs HTTP/2 on the same port.
 	case skipsVerification:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		schemeField.Note(noALPNMessage)

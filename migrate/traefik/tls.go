@@ -92,9 +92,9 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	return framework.Field{}
 }
 
-// tlsOptionsFor returns all TLS options that may apply to a host with the given routers. A router uses the options that it names, or else
-// those of the entry point. The result also has Traefik's default options, unless all routers use the same named options. That is because
-// Traefik falls back to the defaults if the routers of one host disagree.
+// tlsOptionsFor returns all sets of TLS options that may apply to a host with the given routers. A router uses the options that it names,
+// or else those of the entry point. If the routers of one host disagree, Traefik falls back to its default options. So the result also has
+// the defaults, unless all routers use the same named options.
 func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
 	var entryPointOption framework.Field
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
@@ -106,7 +106,8 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 		if r.tls != nil && r.tls.option.Exists() {
 			option = r.tls.option
 		}
-		// The defaults may apply if nothing names any options, or if the router has TLS settings of its own that name none.
+		// The defaults may apply in two cases: neither the router nor the entry point names any options, or the router has a TLS section of its
+		// own that names none.
 		ownTLSWithoutOptions := r.tls != nil && !r.tls.option.Exists()
 		if ownTLSWithoutOptions || !option.Exists() {
 			usesDefault = true
@@ -175,9 +176,9 @@ func routersForHost(routers []*router, host string) []*router {
 	return slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
 }
 
-// readDefaultTLSStore reads Traefik's TLSStore named "default". Its default certificate goes to the generated Gateway with this label. Its
-// other certificates are added to t.certificates, where secretFor can find them for any host. The result lists the store's entries for the
-// certificates whose DNS names are unknown.
+// readDefaultTLSStore reads Traefik's TLSStore named "default". Its default certificate goes to the generated Gateway that gatewayLabel
+// identifies. Its other certificates are added to t.certificates, where secretFor can find them for any host. secretFor cannot match a
+// certificate whose DNS names are unknown, so the result lists the store's entries for those.
 func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string) (certsWithoutNames []framework.Field) {
 	const notInFiles = "" // stores are not looked up in configuration files
 	for _, store := range t.defaultSpecs(in, "TLSStore", "tlsStore", notInFiles) {
@@ -231,6 +232,7 @@ func (t *translation) configureListenerTLS(
 		listener.ACME = true
 		t.convertACMEResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
 	}
+	// One of these certificates might have been meant for this host, so the warnings about them apply to its routes.
 	return append(affectingFields, certsWithoutNames...)
 }
 

@@ -31,9 +31,10 @@ func RequestKind() filter.Kind {
 	}
 }
 
-// Request is the filter that changes the headers of the request to the backend. nginx.conf itself sets a few headers,
-// such as X-Forwarded-For (model.HeaderVariable lists them). An edit of such a header works only if the option Tuning.Headers is set
-// in the route's nginx settings.
+// Request is the filter that changes the headers of the request to the backend.
+//
+// nginx.conf itself sets a few headers, such as X-Forwarded-For; model.HeaderVariable lists them. The filter can edit such a header only if
+// the route's nginx settings have the option Tuning.Headers.
 type Request struct {
 	Edits // the changes from Gateway API's RequestHeaderModifier, in its field List
 	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
@@ -113,8 +114,8 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	// list[0] is x-forwarded-prefix, which has no effect without rewrite-target. rewrite-target is not parsed into Request, so the check for
-	// that is added here, where it can see the values of all annotations.
+	// list[0] is x-forwarded-prefix, which has no effect without the annotation rewrite-target. A declaration in the list above sees only the
+	// Request, and rewrite-target is parsed elsewhere. So this rule is added afterwards, in a form that sees the values of all annotations.
 	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})

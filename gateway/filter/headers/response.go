@@ -40,8 +40,10 @@ type Response struct {
 }
 
 // configMapHeaders is the filter of the annotation custom-headers before its ConfigMap has been read. Resolve turns it into a Response with
-// the entries of the ConfigMap. It is a separate type so that Response itself has no Resolve method. Routes can share a filter without that
-// method, instead of each getting a copy.
+// the entries of the ConfigMap.
+//
+// It is a separate type to save memory. Each route gets its own copy of a filter that has a Resolve method. Response has none, so many
+// routes can share one.
 type configMapHeaders struct {
 	Response
 	ConfigMap claim.Ref     `json:"-"`
@@ -55,7 +57,8 @@ func (Response) Optional() bool { return true }
 
 func (r Response) Describe() filter.Settings { return describe("response", r.Edits, r.Set) }
 
-// MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
+// MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Response filter. Set need not be merged,
+// because only filters from Gateway API and from policies are merged, and they never have it.
 func (r Response) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, found := model.FilterOf[Response](before)
 	if !found {

@@ -41,8 +41,8 @@ type Filter struct {
 	ID      string          `json:"id"`
 	Summary []string        `json:"summary" show:"plain"` // lines of the form "source: what the rule does"
 	// Path is the route's path, or the literal prefix of its regular expression. The program needs it because a server-snippet can have
-	// location blocks that compete with the route. For example, "location /api/admin" beats the route /api, but not the route
-	// /api/admin/users.
+	// location blocks that compete with the route, and the longer match wins. For example, "location /api/admin" beats the route /api, but not
+	// the route /api/admin/users.
 	Path              string         `json:"path" show:"plain"`
 	PathType          model.PathType `json:"pathType" show:"plain"`
 	RestrictsAccess   bool           `json:"restricts"`
@@ -68,7 +68,8 @@ type Filter struct {
 func New(result *snippet.Result) Filter {
 	rules := &result.Rules
 	program := result.Rules.Program.JSON()
-	// A program has two scopes, which correspond to blocks of nginx.conf: the server, and the location of each path.
+	// A scope is the program's equivalent of an nginx block. Server stands for the server block, and Paths for the location of each Ingress
+	// path.
 	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths
 	// Request headers can be changed before authentication (InputHeaders) or after it (ProxyHeaders).
 	setsHeaders := len(locationScope.InputHeaders) > 0 || len(locationScope.ProxyHeaders) > 0
@@ -112,8 +113,8 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 // affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.RestrictsAccess && !f.AffectsRouting && !f.SetsHeaders }
 
-// Describe lists the rules for display. The program itself appears only as a hash, which is compared but never shown (AddSecret).
-// AddComputed adds a value that headgate has computed, and that no user has written.
+// Describe lists the rules for display. AddSecret adds the program's hash, which reveals a change of the program but is never shown.
+// AddComputed adds values that headgate has computed, and that no user has written.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
 		// Each rule is shown as a setting whose name is the rule's effect in brackets, and whose value is the rule's source.

@@ -68,8 +68,8 @@ const (
 	dueCompaction
 )
 
-// nextTask decides which maintenance is needed. After a write error, appending is suspended. The log then keeps new pushes in memory
-// until a compaction writes a new file.
+// nextTask decides which maintenance is needed. After an error, appending is suspended, and the log keeps new pushes only in memory. A
+// compaction ends that, because it writes the whole state into a new file.
 func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,8 +77,8 @@ func (l *Log) nextTask() maintenanceTask {
 	case l.appendingSuspended && l.hasOwnPushes: // this process has pushed changes that the file lacks
 		return dueCompaction
 	case l.appendingSuspended:
-		// This process has pushed nothing, so leave the file alone. It may be the proxy's only copy of the state, or another process may be
-		// writing it.
+		// Opening the file has failed, and this process has not pushed anything yet. Its state in memory may thus be empty or outdated, and must
+		// not replace the file. The file may be the proxy's only copy of the state, or another process may be writing it.
 		return dueNothing
 	case l.size > 2*l.liveSize && l.size > l.cfg.MinCompactionBytes: // more than half of the file is obsolete, and the file is not tiny
 		return dueCompaction
@@ -204,11 +204,12 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 	return f, encoded.bodyOffsets, int64(len(encoded.bytes)), nil
 }
 
-// switchToFile appends the collected pushes to the new file, and renames that file over the log.
+// switchToFile appends the pushes that have arrived during the compaction to the new file f, and renames that file from path to the log's
+// name. bodyOffsets and snapshotSize are the results of writeSnapshot.
 func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, snapshotSize int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	pending := l.pendingPushes // the pushes that have arrived during the compaction
+	pending := l.pendingPushes
 	l.pendingPushes = nil
 	if len(pending.bytes) > 0 {
 		if _, err := f.WriteAt(pending.bytes, snapshotSize); err != nil {

@@ -77,9 +77,10 @@ func From(c config.Config) Options {
 	}
 }
 
-// namedConfigMaps returns the ConfigMaps that the configuration references. One of them may hold ingress-nginx's settings, which can name
-// further ConfigMaps with headers. Those names are not known here. So if there is such a ConfigMap, the result includes every ConfigMap
-// that the configuration lists under sharedConfigMaps.
+// namedConfigMaps returns the ConfigMaps that headgate must be able to read because of its configuration. These are normally just the
+// ConfigMaps that the configuration references. But a ConfigMap with ingress-nginx's settings (SettingsConfigMaps) can in turn name
+// ConfigMaps with headers, and its content is not known here. So in that case, the result also includes every ConfigMap in
+// sharedConfigMaps.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
 	if len(c.SettingsConfigMaps()) == 0 {
@@ -201,8 +202,9 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 		// Before a stopping headgate removes its addresses from an Ingress's status, it reads the Ingress again. That needs "get".
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
-	// With a list of namespaces there is no readRole, so cluster-scoped kinds need a ClusterRole of their own.
 	case !kind.Namespaced && len(o.Namespaces) > 0:
+		// If headgate is limited to some namespaces, the namespaced kinds go into perNamespaceRole instead of readRole. A Role cannot cover
+		// cluster-scoped kinds, so they need a ClusterRole of their own.
 		r.roleSuffix = clusterScopedRole
 	}
 	return r

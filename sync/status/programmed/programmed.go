@@ -31,7 +31,7 @@ type Request struct {
 	Key        snapshot.Key `json:"key"`
 	UID        string       `json:"uid"`
 	Generation int64        `json:"generation"`
-	// Address, if set, is the VIP that the receiving host holds.
+	// Address, if set, is the VIP that the receiving host holds. The host reports the object as pending unless it serves it on this VIP.
 	Address netip.Addr `json:"address,omitzero"`
 }
 
@@ -67,7 +67,8 @@ type Applied struct {
 
 // Host responds to requests about this edge host, and queries the other hosts. It is safe for concurrent use.
 type Host struct {
-	// CallHolder sends an encoded Request to the daemon of the host that holds a VIP. The response is nil if that is this host.
+	// CallHolder sends an encoded Request to the daemon of the host that holds a VIP, and returns that host's name and response. If this host
+	// holds the VIP itself, the response is nil.
 	CallHolder func(ctx context.Context, vip netip.Addr, request []byte) (host string, response []byte, err error)
 
 	applied atomic.Pointer[Applied]

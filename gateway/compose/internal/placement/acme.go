@@ -16,8 +16,11 @@ import (
 // This file decides which ACME certificates a Gateway listener orders, and which certificate it serves for each hostname of its
 // routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
 //
-// A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates,
-// which headgate has obtained through ACME earlier. The result goes into l.ModelListener, the listener as the proxy gets it.
+// A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates, which
+// headgate has obtained through ACME earlier. A listener whose Gateway does not ask for ACME orders nothing, but may still use a stored
+// certificate where its Secrets have no valid one. Such a listener has the flag FallsBackToStored.
+//
+// The result goes into l.ModelListener, the listener as the proxy gets it.
 
 // maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the
 // list must fit into one record of the proxy's state.
@@ -34,7 +37,7 @@ type ListenerOrder struct {
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
 // routeHostnamesChanged reports whether a listener in routeOrders has gained or lost a hostname, or whether the oldest route of one of its
-// hostnames has changed.
+// hostnames has changed. It looks only at changedHosts, the hostnames whose routes have changed in this build.
 func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 	return slices.ContainsFunc(changedHosts, func(key model.HostKey) bool {
 		routesByHost := st.Gateways.routeOrders[key.Listener]
@@ -56,7 +59,8 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 	if l.ACMEOrderName != "" { // the listener's own hostname, if it needs a certificate
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
-	// A listener that matches many hostnames orders certificates for those of its routes, unless it is out of service.
+	// Only a listener that matches many hostnames, such as *.example.com, orders certificates for the hostnames of its routes. A closed
+	// listener serves nothing, so it orders none.
 	if !l.HasCertificatePerRoute || l.ModelListener.Closed {
 		return
 	}
@@ -83,7 +87,7 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 type routeCertificates struct {
 	certificates []model.NamedCertificate
 	pending      []model.HostName        // hostnames whose first certificate has not been issued yet
-	listed       map[model.HostName]bool // hostnames that add has seen
+	listed       map[model.HostName]bool // the hostnames for which add has been called, even if they did not fit
 	bytesLeft    int
 }
 
@@ -112,8 +116,8 @@ func (r *routeCertificates) addPending(name model.HostName) {
 	}
 }
 
-// serveRouteHost orders a certificate for one hostname of a route. It then chooses among the certificates that exist already, and adds the
-// chosen one to the list.
+// serveRouteHost handles one hostname of a route. It orders a certificate if it may. An order takes time, so it also chooses the best of
+// the certificates that exist already, and adds that one to the list.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
@@ -122,7 +126,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	var choice certs.Choice
 	noOrderReason := g.orderForRoute(l, host, route)
 	if noOrderReason == "" {
-		// ACME keeps the stored certificates fresh, so prefer them to the listener's Secrets.
+		// The certificate is ordered, so ACME keeps the stored certificates fresh. Prefer them to the listener's Secrets (l.Certificates).
 		choice = g.chooseCertificate(host, storedKeys, l.Certificates)
 		hasUsableSecret := len(l.usableCertificates) > 0
 		if choice.Certificate == nil && !hasUsableSecret {
@@ -134,7 +138,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
 		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored {
-			// The listener has no certificate, and it does ask for ACME. FallsBackToStored marks the listeners that do not ask for it.
+			// The listener has no Secret and relies on ACME, but this hostname gets no order.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -158,9 +162,9 @@ func needsListEntry(l *Listener, choice certs.Choice) bool {
 	if !slices.Contains(l.certificateSecrets, choice.Key) {
 		return true
 	}
-	// The listener offers this certificate anyway, which is normally enough. But suppose that a Secret was chosen for shop.example.com,
-	// although a stored certificate for *.example.com matches too. Another hostname may put that wildcard on the list, where it would
-	// override the Secret. An entry for the exact name prevents that.
+	// The listener offers the chosen certificate anyway, so an entry is normally not needed. But entries take precedence over the certificates
+	// that the listener offers. Suppose that a Secret was chosen for shop.example.com, although a stored certificate for *.example.com matches
+	// too. Another hostname may put that wildcard on the list, where it would override the Secret. An entry for the exact name prevents that.
 	someStoredCertificateMatches := choice.SawACMECertificate
 	return someStoredCertificateMatches && !isValidStoredCertificate(choice)
 }
@@ -179,7 +183,8 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 	return model.HostName(choice.Key.Name) // The key of a stored certificate has the name that it was issued for.
 }
 
-// orderForRoute orders the certificate for a hostname of a route, and returns "". If it cannot order one, it returns the reason or the fix.
+// orderForRoute orders the certificate for a hostname of a route, and returns "". If it cannot order one, it returns a message for the user
+// with the reason or the fix.
 func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *versions.Version) (why string) {
 	acme := g.Options.ACME
 	name, why := acme.NameFor(host) // the name to order, which may be a wildcard; or why this hostname cannot get a certificate

@@ -44,18 +44,19 @@ func (st *Stage) AllocateAddresses() {
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
 	st.collectAddressRequests(&input)
-	// The history of freed addresses lets a deleted and recreated object get its former address back. Two edge hosts may have different
-	// histories, and so choose different addresses. The history is therefore used only with WaitsForStatus. In that mode, every host serves
-	// the address that is in the object's status, whichever address it has chosen itself.
+	// The history of freed addresses lets a deleted and recreated object get its former address back. But two edge hosts may have different
+	// histories, and would then choose different addresses. That is harmless only with WaitsForStatus, which makes every host serve the
+	// address in the object's status instead of its own choice. So only that mode uses the history.
 	if input.WaitsForStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
 		input.History = st.Freed
 	}
 	leases, problems := ipam.Allocate(input)
-	// Suppose that Service A gives up the address for which Service B is waiting. B can only get it in the next allocation, which the
-	// update of A's status normally triggers. But some objects have no status, such as those from `headgate apply`. So allocate again now.
-	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce) // served without waiting for a status
+	// Suppose that Service A gives up the address for which Service B is waiting. B can only get it in the next allocation, which the update
+	// of A's status normally triggers. But an object from `headgate apply`, for example, has no status, so nothing would trigger it. If there
+	// is such an object, allocate again now. ServesAtOnce is true for the objects that do not wait for a status.
+	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce)
 	if someObjectHasNoStatus && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
 		input.Previous = leases
 		leases, problems = ipam.Allocate(input)
@@ -118,9 +119,11 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 		}
 	}
 	reserve(ownerEdgeHost, options.OwnAddresses...)
-	// OwnAddresses lists all addresses on this host's interfaces. That includes a leased address such as 192.0.2.20 while this host
-	// serves it, and for a moment after its lease has ended. Such an address belongs to its pool, so remove its reservation.
-	// st.localLeasedAddresses remembers such an address until it has left the interfaces, so that it is recognized after its lease too.
+	// OwnAddresses lists all addresses on this host's interfaces. While this host serves a leased address such as 192.0.2.20, that address is
+	// among them, although it belongs to its pool. So remove its reservation again.
+	//
+	// The address stays on the interface for a moment after its lease has ended. To recognize it during that time, st.localLeasedAddresses
+	// carries it from one build to the next, until it has left the interface.
 	leased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.IPsOf(l.Served)...)

@@ -15,7 +15,8 @@ import (
 
 // site says on which addresses the listeners of a Gateway are opened. There are two possibilities:
 //   - The Gateway shares addresses of the edge hosts, the machines that run headgate. Examples are the VIPs in headgate.yaml.
-//   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease".
+//   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease". A lease has
+//     two lists: the Assigned addresses are written into the Gateway's status, and become Served addresses once they appear there.
 type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
@@ -33,12 +34,13 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	}
 	request := gateway.Parsed.Addresses                      // what the Gateway asks for: specific addresses (Wanted), a Pool, or nothing
 	leased := leasedTo(gateway.Parsed.Key(), input.Previous) // the Gateway's pool addresses in the previous allocation
+	// The status also counts, because it may show a pool address for which this host has no lease.
 	poolAddressesInStatus := slices.DeleteFunc(slices.Clone(request.Status.Addresses), func(a netip.Addr) bool {
 		return !st.isPoolAddress(a, leased, input.Pools)
 	})
 	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
-	// With an invalid request, a Gateway keeps its current addresses and gets no new ones. If it has a pool address, it goes on to the
-	// allocator, which applies the same rule.
+	// A Gateway whose request is invalid keeps its current addresses, and gets no new ones. For addresses of the hosts, that is done here. For
+	// a pool address, the allocator does it, so such a Gateway goes on to the end of this function.
 	isInvalid := request.HasInvalidRequest
 	if isInvalid && !hasPoolAddress {
 		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
@@ -111,7 +113,8 @@ func (st *Stage) wantsOnlyHostAddresses(request *claim.Addresses) bool {
 func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 	chosen.Addresses = wanted
 	chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(wanted), netip.Addr.Compare))
-	// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
+	// A wanted address that is not a listen address is one of the configured public addresses. It may belong to a router in front of the
+	// hosts, so nginx cannot bind it. Listen on all configured addresses in that case.
 	wantsPublicAddress := slices.ContainsFunc(wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 	chosen.onAllListeners = wantsPublicAddress
 }
@@ -119,8 +122,8 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 // statusHasHostAddress reports whether the Gateway's status shows an address of the edge hosts.
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
-		// input.Reserved maps each address that the allocator must not assign to its owner. The addresses on the hosts' interfaces have the owner
-		// ownerEdgeHost.
+		// The last test finds the addresses on the hosts' own interfaces. input.Reserved lists the addresses that the allocator must not assign,
+		// each with its owner.
 		return st.isListenOrPublicAddress(a) || input.Reserved[a] == ownerEdgeHost
 	})
 }
@@ -202,7 +205,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
 			s.Addresses = ipam.IPsOf(l.Assigned)
 			s.listenAddresses = ipam.IPsOf(l.Served)
-			// An assigned address is not served until it appears in the Gateway's status.
+			// An address is pending while it is assigned but not served, which lasts until it appears in the Gateway's status.
 			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.listenAddresses, a) })
 		}
 	}

@@ -86,11 +86,13 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
 	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0 // Each host with its own TLS settings has an nginx server block.
-	// Stop if there are no Gateways (Sites), there were none in the previous build (Placements), and no address is reserved for one.
+	// Stop if there is nothing to place or to clean up: no Gateways now (Sites), none in the previous build (Placements), and no address that
+	// is reserved for one.
 	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
-	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
+	// Despite its name, DirtyStreams is also set by changes to Gateways, LoadBalancer Services and addresses. The hostnames of routes matter
+	// only because listeners order ACME certificates for them.
 	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
 	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.lookedUpSecrets) || st.routeHostnamesChanged(changedHosts)
 	if !changed {
@@ -106,8 +108,9 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	for _, l := range st.Leases {
 		g.addressesByOwner[l.Owner] = l.Served
 	}
-	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of
-	// these objects. e.Parsed is an object's current version, and e.Served is nil if the object belongs to another controller.
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of these
+	// objects. e.Parsed is an object's current version. e.Served is the version in use, and is nil if the object belongs to another
+	// controller.
 	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
 		if s := out.Sites[e.Parsed.Key()]; s != nil {
 			g.placeGateway(e, s)
@@ -129,7 +132,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.ingressHasCustomTLS = ingressHasCustomTLS
-	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
+	in.DirtyStreams = true // A later stage builds the TCP and UDP streams from the listeners. This makes it run, and it clears the flag.
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems) // replaces the earlier problems of all listeners
 	return true
@@ -154,7 +157,8 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	}
 	outcome.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
 	key := e.Parsed.Meta.Key
-	// Keep the previous pointer if nothing has changed, because the writer of the status detects changes by that pointer.
+	// g.Placements is the result of this build, and g.Gateways.Placements that of the previous build. Keep the previous pointer if nothing has
+	// changed, because the writer of the status detects changes by that pointer.
 	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &outcome)
 }
 
@@ -246,7 +250,8 @@ func (g *gatewayBuild) assembleModel() {
 	}
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
-	// Deny backends on the ports that Gateways open on the hosts' addresses, because their requests would loop back into the gateway.
+	// Collect the ports that Gateways open on the hosts' addresses. They go on the deny list, the addresses that must not be used as backends,
+	// because such a backend's requests would loop back into the gateway.
 	var portNumbers []uint16
 	for _, l := range out.sockets {
 		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
@@ -276,7 +281,8 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 		}
 		hasOpenListener := false
 		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
-			// Take the listeners of this slot and of the wildcard address, but not those of other specific addresses.
+			// If s is 0.0.0.0:443, it overlaps the slots of all specific addresses, whose listeners do not belong in its table. So take only s
+			// itself, and the slot of the wildcard address.
 			if overlappingSlot != s && !overlappingSlot.address.Addr().IsUnspecified() {
 				continue
 			}
@@ -303,8 +309,8 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
 		return
 	}
-	// A new socket follows the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY protocol is on if
-	// one of them expects it, except on a pool address.
+	// Add a new socket, with settings that imitate the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY
+	// protocol is on if one of them expects it, except on a pool address.
 	http2Disabled := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 })
 	proxyProtocolExpected := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.ProxyProtocol })
 	out.sockets = append(out.sockets, model.Listener{
@@ -319,7 +325,8 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	if s.onPoolAddress {
 		return g.canServePoolAddress(l, s.scheme)
 	}
-	// Suppose that the slot's address is reserved for certain Gateways, and the listener is on 0.0.0.0, which it shares with Ingresses.
+	// The slot's address may be reserved for certain Gateways, while the listener is on 0.0.0.0 and thus also serves Ingresses. Sharing that
+	// socket is fine unless it has TLS settings of those Ingresses.
 	coversOnlyAsWildcard := l.Address != s.address
 	if g.Options.IsExclusive(s.address.Addr()) && coversOnlyAsWildcard {
 		return !g.wouldInheritIngressTLS(s.scheme)

@@ -83,7 +83,8 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 }
 
 // overlapping lists the slots that would get some of the connections to an address, sorted. For 192.0.2.1:443, these are its own slot and
-// that of 0.0.0.0:443. Set dedicated to true for an address that 0.0.0.0 and :: do not cover, such as a pool address.
+// that of 0.0.0.0:443. For 0.0.0.0:443, they are all IPv4 slots on that port, except those on pool addresses. Set dedicated to true for an
+// address that 0.0.0.0 and :: do not cover, such as a pool address. The result then has at most the address's own slot.
 //
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
@@ -135,7 +136,8 @@ func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
 		stream := &e.Served.Streams[i]
-		// A Service listens on its allocated addresses, and a port map on those of the configured listeners. Skip the streams of routes.
+		// A Service listens on its allocated addresses, and a port map on those of the configured listeners. Skip any other stream, such as that
+		// of a TCPRoute, because it uses the port of a listener and needs none of its own.
 		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
@@ -143,7 +145,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.IPsOf(g.addressesByOwner[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr()) // true for a pool address
-			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
+			// A pool address can always be reserved. On the hosts' addresses, skip a port that an older object or a configured listener already has.
 			if !dedicated {
 				taken := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0 || g.configuredListenerIndex(a) >= 0
 				if taken {
@@ -210,9 +212,9 @@ func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, s *slot, 
 			l.Port, s.owner, l.Protocol, "port")
 		return
 	}
-	// Suppose that the configuration reserves 192.0.2.1 for certain Gateways, which makes that address "exclusive". 192.0.2.1:443 may share a
-	// socket with 0.0.0.0:443, so the check of their schemes above still applies. But each of the two has its own table of hostnames, so the
-	// checks of hostnames below do not apply.
+	// The configuration may reserve 192.0.2.1 for certain Gateways, which makes that address "exclusive". It then has its own table of
+	// hostnames, so its hostnames cannot conflict with those of 0.0.0.0:443, and the checks below are skipped. The check of the schemes above
+	// was still needed, because the two may share a socket.
 	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
 	if s.address != a && eitherIsExclusive {
 		return

@@ -41,7 +41,7 @@ func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *cl
 		return
 	}
 	if err != nil { // The Secret is invalid, and cert is its last good certificate or nil.
-		faults.MissingSecret = certs.RefIfMissing(key, err) // This is set only if the Secret has no tls.crt yet, which counts as missing.
+		faults.MissingSecret = certs.RefIfMissing(key, err) // This stays empty unless the Secret has no tls.crt yet, which counts as missing.
 		faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
 		if cert == nil {
 			faults.Certificate += ", if there is one"
@@ -56,8 +56,8 @@ func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *cl
 			named = g.describeOffered(l.certificateSecrets, cert)
 		}
 	}
-	// List the ID even if there is no certificate. Suppose that the Secret broke while the daemon was down. The daemon then knows no last
-	// good certificate, but the running proxy still has one under this ID.
+	// List the ID even if the invalid Secret has no last good certificate. If the Secret broke while the daemon was down, the daemon knows
+	// none, but the running proxy still has one under this ID.
 	l.ModelListener.Certificates = append(l.ModelListener.Certificates, named)
 }
 
@@ -71,8 +71,9 @@ func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
 	if l.HasCertificatePerRoute { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
 		return
 	}
-	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0 // certificateRefs, or earlier ACME orders
-	// A listener for plain HTTP, TCP, UDP or TLS passthrough needs no certificate.
+	// A listener for plain HTTP, TCP, UDP or TLS passthrough needs no certificate. A listener with the protocol TLS terminates TLS only if it
+	// has a source of certificates: certificateRefs, or earlier ACME orders.
+	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0
 	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
 		return
 	}
@@ -158,7 +159,8 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 				overlapping[id] = true
 			}
 		}
-		// Several listeners with the wildcard overlap each other, so they are marked when the outer loop visits the wildcard itself.
+		// The listeners with the wildcard remain to be marked. If there are several, they overlap each other, so the loop above marks them when
+		// certName is the wildcard itself.
 		if len(wildcardIDs) > 1 {
 			continue
 		}

@@ -125,8 +125,8 @@ func (r *runner) run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	// The starter is the thread that starts all containers, and Linux kills them when it exits. So it ignores the cancellation of ctx. The
-	// deferred calls run in reverse order, and stop the starter only after all workers have ended.
+	// All containers are started from one thread, the starter, and Linux kills them when that thread exits. So the starter must outlive the
+	// workers. It ignores the cancellation of ctx, and stopStarter is deferred first, so that it runs after r.wg.Wait.
 	starterCtx, stopStarter := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopStarter()
 	start := newStarter(starterCtx)

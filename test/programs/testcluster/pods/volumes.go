@@ -98,7 +98,8 @@ func installProgram(binary, root string) error {
 		return err
 	}
 	binary, err := filepath.EvalSymlinks(binary)
-	if err != nil || os.Link(binary, root+programPath) == nil { // If the link has succeeded, err is nil, and the work is done.
+	// Return after an error of EvalSymlinks, or else after a successful link, in which case err is nil.
+	if err != nil || os.Link(binary, root+programPath) == nil {
 		return err
 	}
 	content, err := os.ReadFile(binary)

@@ -103,8 +103,8 @@ func (w *worker) run(ctx context.Context) {
 	defer w.ips.release(w.ip)
 	w.started = metav1.Now()
 	if w.cfg.Isolate {
-		// createPodNetwork returns a new starter, whose thread is in the pod's own network namespace. That thread must outlive ctx, because a
-		// call to a stopped starter would block forever.
+		// createPodNetwork returns a new starter, whose thread is in the pod's own network namespace. That thread must keep running until run
+		// returns, even after ctx is canceled. Otherwise startContainer could wait forever for a thread that has ended.
 		sandboxCtx, stopSandbox := context.WithCancel(context.WithoutCancel(ctx))
 		defer stopSandbox()
 		var err error
