@@ -30,9 +30,9 @@ func Families() []Family {
 
 // routeFamilies lists the metrics that have series for each route.
 //
-// The _bucket, _sum and _count parts of a histogram must normally have the same labels. Dashboards for ingress-nginx need the label
-// "status" on request_duration_seconds_count, but the proxy does not keep buckets for each status. So the three parts are exported as
-// separate counters, and that _count takes its values from requests_total, which has the label.
+// Histograms are exported as three separate counters: _bucket, _sum and _count. The reason is that dashboards for ingress-nginx need the
+// label "status" on request_duration_seconds_count. In a real histogram, the buckets would need that label too, but the proxy does not keep
+// buckets for each status. As a separate counter, that _count can take its values from requests_total, which has the label.
 func routeFamilies() []Family {
 	renamed := func(ingressNginxName, headgateName, help string) Family {
 		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, headgateName: headgateName}
@@ -130,14 +130,14 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		}
 		key := route.RouteKey
 		key.Ingress = name
-		// As in ingress-nginx, a canary's requests count under the name of its main Ingress, with an additional label "canary". That label is in
-		// canary.labels, which is empty for other routes.
+		// As in ingress-nginx, the requests of a canary Ingress count under the name of its main Ingress, with an additional label "canary".
+		// canary.labels holds that label. For any other route, canary is the zero value, so it adds nothing below.
 		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
-		// The labels of a sample must be in alphabetical order. Each sample inserts its own method, reason or status between the two fixed parts
-		// of a route's labels, BeforeMethod and BeforeReason. The labels that are added here (marked with +) belong at the start of those parts:
+		// The labels of a sample must be in alphabetical order. A route's labels are stored in pieces, between which each sample inserts its own
+		// method, reason or status. The labels that are added here (marked with +) sort at the start of two of those pieces:
 		//
 		//	BeforeMethod: +canary, +controller_*, host, ingress, kind
 		//	BeforeReason: +namespace, port

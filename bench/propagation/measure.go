@@ -99,9 +99,10 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	return startTestbed(ctx, s, opts, c, address, opts.sizes[0])
 }
 
-// startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
-// ingressAddress is the HTTP listener for Ingresses. The probes always connect to the constant address. That is the same listener, except
-// in the Gateway API benchmark, where a Gateway listens on address.
+// startTestbed starts headgate, waits until it serves the given number of routes, and opens a probe connection to each nginx worker.
+//
+// The probes always connect to the package's constant `address`. Most benchmarks pass that as ingressAddress, the HTTP listener for
+// Ingresses. The Gateway API benchmark passes another one, because its Gateway listens on `address`.
 func startTestbed(
 	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
 ) (*testbed, error) {
@@ -186,7 +187,8 @@ func (t *testbed) awaitRoutes(ctx context.Context, routes int) error {
 	}
 }
 
-// timeChanges calls makeChange opts.events times, with pauses, and returns the timings. In results, it only sets firstErr.
+// timeChanges calls makeChange opts.events times, with pauses, and returns the timings. If a change fails, it also sets results.firstErr,
+// unless that is set already.
 func (t *testbed) timeChanges(
 	ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error),
 ) (series, error) {
@@ -266,7 +268,8 @@ func (t *testbed) addIngress(ctx context.Context) (changeTiming, error) {
 	return t.timeChange(ctx, name+".test", write, isOld, isNew)
 }
 
-// timeChange calls write, and then polls each worker until its response satisfies isNew. Earlier responses must satisfy isOld.
+// timeChange calls write, and then polls each worker with requests for host, until the response satisfies isNew. Earlier responses must
+// satisfy isOld. The error says that the gateway has failed. An error from write is returned separately, in writeErr.
 func (t *testbed) timeChange(
 	ctx context.Context, host string, write func(context.Context) error, isOld, isNew func(response) bool,
 ) (changeTiming, error) {

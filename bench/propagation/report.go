@@ -39,8 +39,8 @@ func percentilesOf(times []time.Duration) percentiles {
 const budgetP50, budgetP99 = 8, 50
 
 // report prints the table, a line of totals for each number of routes, and the JSON result. all has one entry for each number of routes.
-// Each entry has two series of timings, both counted from the write: api ends with the API server's response, and served ends when all
-// workers serve the change.
+// Such an entry has a series of timings for each kind of change. A series has two lists, both counted from the write: api ends with the API
+// server's response, and served ends when all workers serve the change.
 func report(ctx context.Context, out io.Writer, opts options, all []measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-propagation"), Machine: stage.Machine(),
@@ -74,6 +74,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 		return err
 	}
 	for _, results := range all {
+		// The "steady requests" are the background traffic that runs during the changes, and must not fail.
 		line := fmt.Sprintf("\n%d routes: %d reloads, %d steady requests of which %d failed",
 			results.routes, results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {

@@ -47,15 +47,15 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
 //
-// It must run before updateFreeze, which clears node.lostSince (the start of the outage) for nodes that are no longer probed. A node behind
-// a router is probed only through its endpoints. So when its last endpoint is removed, updateFreeze would erase the outage before this
-// function has seen it.
+// It must run before updateFreeze, because it needs node.lostSince, the start of the node's outage. A node behind a router is probed only
+// through its endpoints. When its last endpoint is removed, nothing is known about the node any more, and updateFreeze clears lostSince.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
 		// Forget the removals that are older than removalRetention. The list is ordered oldest first.
 		for len(n.removedEndpoints) > 0 && p.input.Now.Sub(n.removedEndpoints[0].removedAt) > removalRetention {
 			n.removedEndpoints = n.removedEndpoints[1:]
 		}
+		// n.lostSince, which isSurelyDead reads, is still from the previous plan. So also check that the node has not come back since then.
 		if len(n.removedEndpoints) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
 			p.abandonRemovals(n)
 		}
@@ -96,7 +96,7 @@ func (p *Planner) abandonRemovals(n *node) {
 	n.removedEndpoints = nil
 }
 
-// abandonDeletedNode handles a dead node that the administrator has deleted together with its pods.
+// abandonDeletedNode is called for a Node that has been deleted. If the node was dead, all its endpoints count as removed and abandoned.
 func (p *Planner) abandonDeletedNode(n *node) {
 	if !p.isSurelyDead(n) {
 		return

@@ -16,8 +16,9 @@ import (
 // This file opens no connections. The Planner chooses the targets, a separate prober tries them, and the results come back in
 // p.input.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
 //
-// There are two levels of success. The prober reports a probe as up if the targets respond at all, even with a TCP reset. But a firewall
-// on the way can send a reset too. Only an accepted connection proves that a pod was reached, so the search goes on until there is one.
+// There are two levels of success. The prober reports a probe as up if a target responds at all, even with a TCP reset. But a firewall on
+// the way can send a reset too, so only an accepted connection proves that a pod was reached. Until one is accepted, the Planner keeps
+// changing the targets. That is called searching.
 type probeState struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
@@ -56,8 +57,9 @@ func (probe *probeState) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether it is too early to give up on a probe. That is so if a target has just accepted a connection but the probe is
-// not up yet, or if part of the sample is untried.
+// searching reports whether it is too early to give up on a probe. That is so in two cases:
+//   - A target has just accepted a connection, but the prober does not report the probe as up yet.
+//   - No target has accepted a connection, and part of the sample is untried.
 func (probe *probeState) searching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
@@ -81,12 +83,13 @@ func (p *Planner) stopProbe(probe *probeState) {
 	*probe = probeState{stale: true}
 }
 
-// setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them.
+// setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them. A new key starts the probe afresh.
 func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nodeEndpoint) {
 	if probe.key != key || len(endpoints) == 0 {
 		p.stopProbe(probe)
 	}
-	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
+	// Probes use TCP. So the UDP endpoints are dropped, unless there is no ready TCP endpoint. In that case they are probed by TCP anyway,
+	// because a reset still shows that the pod is reachable.
 	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
 	isReadyTCP := func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining }
 	probe.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
@@ -101,7 +104,8 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	if slices.Equal(oldCandidates, probe.candidates) {
 		return
 	}
-	// If the probe has no result yet, or already reaches pods, keep the targets that are still candidates, and fill up with others.
+	// If the probe has no result yet, or already reaches pods, keep the targets that are still candidates. setTargets takes only the first few
+	// addresses of its list, so the appended candidates just fill the free places.
 	wasTried := len(probe.result.Attempts) > 0
 	reachesPods := probe.result.Up && probe.everAccepted
 	if !wasTried || reachesPods {
@@ -149,7 +153,7 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 			seenBackends[endpoint.settings] = true
 		}
 	}
-	// The sample covers all namespaces, and is filled with further backends up to usualSampleSize.
+	// The sample has one endpoint of every namespace, however many there are. Further backends fill it up to usualSampleSize.
 	sampleSize = min(len(onePerNamespace)+len(onePerBackend), usualSampleSize)
 	sampleSize = max(sampleSize, len(onePerNamespace))
 	return slices.Concat(onePerNamespace, onePerBackend, rest), sampleSize
@@ -203,8 +207,8 @@ func (p *Planner) evaluateProbe(probe *probeState) State {
 	return Down
 }
 
-// rotateTargets chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
-// interval.
+// rotateTargets chooses new targets after a round in which no target accepted a connection. While part of the sample is untried, the
+// targets change after every round. After that, they change only once per probe interval, and go through all candidates.
 func (p *Planner) rotateTargets(probe *probeState) {
 	sample := probe.candidates[:probe.sampleSize]
 	for _, a := range probe.result.Attempts {

@@ -31,17 +31,21 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
-	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds sessions to the pod instead of
-	// the node. Release 0.3 always bound them to the node, and those sessions must stay valid. So OnlyPod is set only in two cases: for a
-	// NodePort that headgate has created itself, and in clusters with overlapping pod networks.
+	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds a session to the pod instead of
+	// the node.
+	//
+	// Release 0.3 bound all sessions to the node, and those sessions must stay valid. So OnlyPod is left empty for ordinary NodePorts. It is
+	// set only for a NodePort that headgate has created itself, and in clusters with overlapping pod networks.
 	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
 }
 
-// Choose picks the peers of a backend (a Service port) from the probe results in the table. For example, a pod at 10.244.1.7:8080 is
-// used directly while the probes of its node's pods succeed. Otherwise its node's NodePort, such as 192.0.2.11:30080, replaces it.
-// Peers that have not been probed yet are used only while no ready peer is up. "Ready" means that the pod is not draining.
+// Choose picks the peers of a backend (a Service port) from the probe results in the table. For example, a pod at 10.244.1.7:8080 is used
+// directly while the probes of its node's pods succeed. Otherwise its node's NodePort, such as 192.0.2.11:30080, replaces it.
+//
+// A peer is "ready" if its pod is not draining. A ready peer that is Pending, because it has no probe result yet, is used only while no
+// ready peer is Up.
 func (t *Table) Choose(b *Backend) Choice {
 	peers := make([]Peer, len(b.Endpoints))
 	for i, e := range b.Endpoints {
@@ -49,11 +53,11 @@ func (t *Table) Choose(b *Backend) Choice {
 	}
 	peers = t.dedupeDualStack(b, peers)
 	choice := Choice{UnreachedNodes: t.liveNodesWithUnreachablePods(peers)}
-	// Unless externalTrafficPolicy is Local, the NodePort of any other node forwards to the unreachable pods.
+	// If the pods of a node cannot be reached, the NodePort of any other node still forwards to them, unless externalTrafficPolicy is Local.
 	if len(choice.UnreachedNodes) > 0 && b.allowsNodePort() && !b.HasLocalTrafficPolicy {
 		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
 		if noReadyPeerWorks {
-			peers = append(peers, t.sparePeers(b)...) // the NodePorts of a few other nodes
+			peers = append(peers, t.sparePeers(b)...) // the NodePorts of the "spare" nodes, a few healthy nodes that are kept as a fallback
 		}
 		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
 		if slices.ContainsFunc(peers, isUsableNodePort) {
@@ -112,8 +116,8 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	return pod
 }
 
-// isPodUnlikelyToRespond reports whether a pod that has no probe result yet will probably turn out to be unreachable. podNode is nil if the
-// pod's node is unknown.
+// isPodUnlikelyToRespond reports whether a pod without a probe result will probably turn out to be unreachable, so that its NodePort is the
+// better choice for now. podNode is nil if the pod's node is unknown.
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
 	// AllProbesFail means that no pod on any node has responded so far.
 	if podNode == nil {
@@ -123,7 +127,8 @@ func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
 	if pod.State != Pending {
 		return false
 	}
-	// If the pod's cluster joined after another cluster, the pod's IP may lead to a pod of that other cluster.
+	// JoinedLater means that the pod's cluster was added after another cluster. Until a probe has succeeded, the pod's IP may lead to a pod of
+	// that other cluster.
 	return t.AllProbesFail || podNode.JoinedLater
 }
 
@@ -138,15 +143,15 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// Without the node's address, its NodePort cannot be used. If the NodePorts of other ("spare") nodes can forward to the pod, mark the pod
-	// as down, so that Choose adds those NodePorts.
+	// The pod IP is not the best choice, but the node's own NodePort cannot be used either without the node's address. If the NodePorts of the
+	// spare nodes can forward to the pod, mark the pod as down. Choose then adds those NodePorts if no other peer works.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy {
 			pod.State = Down
 		}
 		return pod
 	}
-	// If the NodePort is down too, it is no better than the pod IP.
+	// If the NodePort is down too, it is no better than the pod IP, unless that IP may belong to another cluster.
 	if b.allowsPodIPs() && n.NodePortStates[ipFamily] == Down && !pod.ambiguous {
 		return pod
 	}
@@ -169,7 +174,8 @@ func nodePortPeer(b *Backend, pod Peer, n *NodeState) Peer {
 	return peer
 }
 
-// BypassedNodePort returns the backend's NodePort on the node of a pod that is reached directly, if there is one.
+// BypassedNodePort returns the NodePort that a directly reached pod would otherwise be reached through: the backend's NodePort on the pod's
+// node.
 func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort, found bool) {
 	n := t.Nodes[pod.Node]
 	if n == nil || pod.Way == WayNodePort || !b.allowsNodePort() {
@@ -199,7 +205,8 @@ func (t *Table) bestReadyRank(peers []Peer) int {
 	return best
 }
 
-// dedupeDualStack keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
+// dedupeDualStack keeps only the better address of each pod that has both an IPv4 and an IPv6 address. If nothing shows which is better, it
+// keeps both. peers must have the IPv4 addresses first.
 func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 	firstIPv6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
 	if firstIPv6 <= 0 { // only one IP family is present
@@ -221,7 +228,8 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 		preference4 := t.preference(out[i])
 		preference6 := t.preference(v6)
 		tied := preference4 == preference6
-		familyIsGuesswork := tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect // no probe or specific route decides
+		// The tie is guesswork if neither address is probed, and the host has at best a default route to them.
+		familyIsGuesswork := tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect
 		switch {
 		case familyIsGuesswork:
 			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
@@ -264,7 +272,7 @@ func (t *Table) preference(p Peer) int {
 func (t *Table) unprobedPreference(address netip.Addr) int {
 	isSpecificRoute := func(destination netip.Prefix) bool { return destination.Bits() > 0 && destination.Contains(address) }
 	if address.IsLoopback() || slices.ContainsFunc(t.Routed, isSpecificRoute) {
-		return preferencePod
+		return preferencePod // as good as a successful probe
 	}
 	if anyPrefixContains(t.Routed, address) {
 		return preferenceDefaultRoute

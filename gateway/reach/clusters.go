@@ -18,8 +18,8 @@ import (
 // cluster is the planner's state for one Kubernetes cluster.
 type cluster struct {
 	name string // "" if only one cluster is configured
-	// qualifier is the same as name, except that it is "" for the home cluster. It is the prefix of the cluster's node names, as in
-	// "green/n1", and the cluster's key in Planner.podNetworks.
+	// qualifier is the cluster's name, except that it is "" for the home cluster. It is the prefix of the cluster's node names, as in
+	// "green/n1". It is also how Planner.podNetworks and Backend.Cluster refer to the cluster.
 	qualifier string
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
@@ -112,7 +112,7 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// recordPodNetworks collects the final pod CIDRs of all nodes by cluster, after they have been validated.
+// recordPodNetworks completes p.podNetworks with the pod CIDRs of each cluster. It runs after the unsafe CIDRs have been dropped.
 func (p *Planner) recordPodNetworks() {
 	if p.podNetworks == nil { // there is only one cluster
 		return
@@ -135,8 +135,8 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 	return n.Overlaps == o.Overlaps && slices.Equal(n.PodCIDRs, o.PodCIDRs)
 }
 
-// isAmbiguous reports whether another cluster might answer at the address of a pod.
-// Such an address is never used, not even as a last resort. b is the backend to which the pod belongs.
+// isAmbiguous reports whether a pod of another cluster might answer at the address of a pod. Such an address is never used, not even as a
+// last resort. The Table t is the planner's result, and b is the Service port to which the pod belongs.
 func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	podIP := pod.Address.Addr()
 	if !podIP.IsGlobalUnicast() { // for example a loopback address, which belongs to no cluster
@@ -150,8 +150,8 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	if usesHostNetwork {
 		return false
 	}
-	// If the pod networks overlap, or did so earlier, require a successful probe. WayDirect (plain kernel routing) does not count, because
-	// such a pod is only assumed to be up.
+	// RequiresProbe is set if the node's cluster overlaps another cluster, or did so earlier. Only a successful probe then shows that the
+	// address leads to this pod. The state Up alone is not enough, because a pod with WayDirect is assumed to be up without any probe.
 	if n.RequiresProbe {
 		probeSucceeded := pod.Way != WayDirect && pod.State == Up
 		return !probeSucceeded
@@ -159,7 +159,7 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	if len(t.PodNetworks) == 0 { // there is only one cluster
 		return false
 	}
-	belongsToNode := slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(podIP) })
+	belongsToNode := slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(podIP) }) // n.Pods has its pod prefixes
 	if belongsToNode {
 		return false
 	}
@@ -168,9 +168,10 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	return n.JoinedLater || t.inOtherCluster(b.Cluster, podIP)
 }
 
-// isAmbiguousOnUnknownNode decides for an endpoint that names no node, or a node that is not in the table.
+// isAmbiguousOnUnknownNode is isAmbiguous for an endpoint that names no node, or a node that is not in the table.
 func (t *Table) isAmbiguousOnUnknownNode(b *Backend, pod Peer) bool {
-	// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
+	// Nothing is known about the route to such a pod. Its IP is trusted only in the home cluster, and only if that overlaps no earlier
+	// cluster.
 	const homeCluster = ""
 	ownsPodIPs := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
 	isSurelyPod := pod.Node != "" // an endpoint without a node name may be any server

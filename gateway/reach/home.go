@@ -19,14 +19,15 @@ import (
 // isHome reports whether c is the home cluster. The qualifier is the prefix of a cluster's node names, and only the home cluster has none.
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
-// updateHomeServers sets p.homeBackendIPs to the "home servers": the home cluster's backend addresses that are not pods, such as a server
-// behind a Service without a selector. before is the previous input. The result says whether the list has changed.
+// updateHomeServers updates p.homeBackendIPs, and reports whether that list has changed. It holds the "home servers", which are the home
+// cluster's backend addresses that are not pods. They come from two sources: the endpoints of a Backend (a Service port with its
+// EndpointSlices), and the upstreams without EndpointSlices. before is the previous input.
 func (p *Planner) updateHomeServers(before *Input) bool {
 	if len(p.input.Snapshot.Clusters) == 0 { // there is only one cluster
 		p.homeBackendIPs = nil
 		return false
 	}
-	// Rebuild the list only if a second cluster has just been added, or if a change affects such addresses.
+	// Rebuild the list only if a second cluster has just been added, or if a changed upstream or backend has different servers than before.
 	outdated := len(before.Snapshot.Clusters) == 0
 	for old, next := range before.Upstreams.Changes(p.input.Upstreams) { // old is nil for an added entry, and next for a removed one
 		outdated = outdated || !slices.Equal(before.externalPeers(old), p.input.externalPeers(next))
@@ -66,7 +67,7 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 
 // externalPeers returns the addresses of an upstream without EndpointSlices, such as an ExternalName or an auth-url. u may be nil.
 func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
-	// An upstream has EndpointSlices if it spans several clusters, or has a backend in the home cluster.
+	// An upstream has EndpointSlices if it spans several clusters, or if there is a Backend for it in the home cluster, which is named "".
 	if u == nil || u.Clusters != nil || in.Backends.Find(BackendKey(u.ID, "")) != nil {
 		return nil
 	}
@@ -91,8 +92,9 @@ func (p *Planner) hijackReason(to netip.Prefix) string {
 	return ""
 }
 
-// dropNodesInHomeBlocks disables each node of another cluster whose address is inside a pod block of the home cluster. The planner refuses
-// any route that covers a node's address. So if such a node were kept, the home cluster's block would lose its route.
+// dropNodesInHomeBlocks disables each node of another cluster whose own address lies in a pod block of the home cluster. The planner
+// refuses any route that covers a node's address. So by declaring such an address, a Node could take away the route to the home cluster's
+// block.
 func (p *Planner) dropNodesInHomeBlocks() {
 	if p.home.overlappingCluster != "" { // the home cluster's pod network overlaps an earlier cluster's, so it has no routes to lose
 		return
@@ -119,10 +121,11 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	}
 }
 
-// updateOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
+// updateOtherNodes rebuilds p.isNodeOfOtherCluster, which says for a node's address whether the node is outside the home cluster.
 func (p *Planner) updateOtherNodes() {
 	isOfOtherCluster := map[netip.Addr]bool{}
-	// An old route that is still draining may lead to a deleted node, so keep the previous entry for its next hop.
+	// A route that the plan has dropped stays installed for a while ("draining"), and may lead to a node that has been deleted. Keep the
+	// previous entry for its next hop.
 	for _, draining := range p.drainingRoutes {
 		isOfOtherCluster[draining.route.Via] = p.isNodeOfOtherCluster[draining.route.Via]
 	}

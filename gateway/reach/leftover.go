@@ -10,8 +10,9 @@ import (
 // example to 10.244.1.0/24 through 192.0.2.11. It is "on-link" if it needs no tunnel. The planner's input has the options, the current
 // time, and the routes that were observed on the host. This file delays the removal of the routes that a new plan has dropped.
 
-// drainingRoute is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
-// while endpoints depend on it, and then for the drain period, so that open connections can finish.
+// drainingRoute is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. The planner
+// checks once per drain period (Options.RouteDrainTime) whether endpoints still depend on the route. It removes the route after two checks
+// in a row have found none, so that open connections have a whole period to finish.
 type drainingRoute struct {
 	route             Route
 	neededAtLastCheck bool
@@ -38,8 +39,8 @@ func (p *Planner) setRoutes(path *podPath, next []Route) {
 }
 
 // adoptInstalledRoutes takes over the routes that were already installed when the daemon started. It marks them as draining, so that they
-// are removed unless a plan needs them. Only the VIP process, which installs the routes, knows all of them. So this is repeated for each
-// plan until that process responds.
+// are removed unless a plan needs them. Only the VIP process, which installs the routes, knows all of them. So each plan calls this
+// function again, until that process has responded.
 func (p *Planner) adoptInstalledRoutes() {
 	if p.installedRoutesKnown {
 		return
@@ -60,8 +61,8 @@ func (p *Planner) adoptInstalledRoutes() {
 		return
 	}
 	for _, n := range p.nodeList {
-		// Earlier probes may have suggested that the host reaches these pods without any route of headgate. Forget that, because the
-		// probes may in fact have gone through the adopted routes.
+		// hostRoutesWorked records that probes have reached the node's pods without any route from headgate. That conclusion may be wrong,
+		// because the probes may have gone through one of the routes that were just adopted. So forget it.
 		n.managedPath(ipv4).hostRoutesWorked = false
 		n.managedPath(ipv6).hostRoutesWorked = false
 	}
@@ -85,7 +86,8 @@ func (p *Planner) removeDrainedRoutes() {
 	needed := p.neededDrainingRoutes(&due)
 	for to, draining := range due.values {
 		isFirstCheck := draining.nextCheck.IsZero()
-		// Until the proxy has applied the latest plan, it may still send requests to the endpoints of an earlier plan.
+		// Until the proxy has applied the latest plan, it may still send requests to the endpoints of an earlier plan. The route then counts as
+		// needed. At the first check, the route has only just been dropped, so the proxy is not asked about.
 		proxyIsBehind := !isFirstCheck && !p.input.LastPlanIsApplied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
@@ -113,11 +115,13 @@ func (p *Planner) isHarmful(r Route) bool {
 	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.whyNodeRefused(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
-	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
+	// A route to a node of an additional cluster must not divert the traffic to a server that the home cluster uses. The home cluster is the
+	// one that has the Ingresses and HTTPRoutes.
 	if p.isNodeOfOtherCluster[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
-	// The route is wrong if its pod CIDR belongs to a node other than the next hop, and that node has endpoints in it.
+	// The destination may lie in the pod CIDR of another node than the next hop, for example because the CIDR was reassigned. The route does
+	// harm as soon as that node, the owner, has endpoints there.
 	_, owner := p.nodesByBlock.find(r.To)
 	if owner == nil || slices.Contains(owner.addresses, r.Via) {
 		return false

@@ -20,8 +20,8 @@ import (
 // one probe interval apart.
 const lossWindow = 5 * time.Second
 
-// referenceNodes is how many ready nodes are watched even without served pods, so that the failure of the only node with pods is
-// not mistaken for the loss of the whole cluster.
+// referenceNodes is how many ready nodes of each cluster are watched even if they have no endpoints. Suppose that only one node has
+// endpoints, and that it fails. If no other node were watched, all known nodes would be lost, and the planner would freeze.
 const referenceNodes = 5
 
 // addressesToWatch lists the node addresses whose neighbour state must be monitored.
@@ -64,10 +64,11 @@ func (p *Planner) readNeighbours(n *node) {
 			alive = true
 			n.hasAnsweredARP = true
 		}
+		// A node that has never answered ARP, but whose pods respond anyway, only seems to be on this link. Its silence means nothing.
 		if state == NeighbourDead && !n.hasAnsweredARP && p.answersOverExistingRoutes(n) {
-			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
+			state = NeighbourUnknown
 		}
-		// The node may be back, so forget that its pods were down, and let the probes decide again.
+		// The node was silent until now, and may be back. So forget that its pods were down, and let the probes decide again.
 		if n.ignoresARP[f] && state != NeighbourDead {
 			n.hostRoutedPath(f).state = Pending
 			n.managedPath(f).state = Pending
@@ -156,7 +157,7 @@ func (p *Planner) updateFreeze() {
 		}
 	}
 	margins := slices.Collect(maps.Values(lostMinusLive))
-	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0
+	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0 // The first test also ensures that margins is not empty.
 	if !majorityLostInAllClusters || p.networkPolicyMayExplainLoss() {
 		p.freezeReason = ""
 		return
@@ -217,12 +218,13 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 	return n.state
 }
 
-// unreachablePrefixes lists the addresses whose stalled connections should be aborted.
+// unreachablePrefixes lists the addresses of pods and nodes that have stopped responding. The VIP process aborts the stalled connections to
+// them, so that the proxy can try another endpoint.
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		// If a node has never worked, failing probes do not show that anything has changed. Such a node is listed only if it is dead according to
-		// ARP or NDP.
+		// Skip a node that has never worked, because its failing probes do not show that anything has broken. The exception is a node that ARP or
+		// NDP shows to be dead.
 		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
 		if neverWorkedAndNotDead || p.keepsLastGoodState(n) {
 			continue

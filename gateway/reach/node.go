@@ -69,8 +69,8 @@ func newNode(probeName string) *node {
 	return n
 }
 
-// hostRoutedPath holds the destinations for which the host already has an exact route. managedPath holds all other destinations, for
-// which headgate may add routes. n.paths has these two paths for IPv4, followed by the two for IPv6.
+// hostRoutedPath returns the path of the destinations for which the host already has an exact route. managedPath returns the path of all
+// other destinations, for which headgate may add routes. n.paths has these two paths for IPv4, followed by the two for IPv6.
 func (n *node) hostRoutedPath(f family) *podPath { return &n.paths[2*f] }
 func (n *node) managedPath(f family) *podPath    { return &n.paths[2*f+1] }
 
@@ -114,9 +114,11 @@ func (p *Planner) assignDestinations(n *node) {
 		}
 		newlyManaged := !wasManaged[d.prefix]
 		d.routePending = newlyManaged // headgate cannot have installed a route for it yet
-		// Suppose that a BGP daemon has provided the host's route to these pods, and has stopped, so that the route is gone. Probing the default
-		// route first would only prolong the outage. So if the node is on a connected network, add headgate's route at once.
+		// Normally, the planner probes through the host's routes before it adds one. But suppose that a BGP daemon has provided the route to
+		// these pods, and has stopped. Probing through the default route would only prolong the outage. So if the host's route has just
+		// disappeared, and the node is on a connected network (on-link), ask for headgate's route at once.
 		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
+		// Either the destination has lost its exact route and so become managed, or it has lost a wider route such as one to 10.244.0.0/16.
 		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
 		if hostRouteWasRemoved && n.accessByFamily[f].podRouteTemplate.isOnLink() {
 			n.managedPath(f).wantsManagedRoutes = true
@@ -132,8 +134,8 @@ func (p *Planner) assignDestinations(n *node) {
 	}
 }
 
-// previousDestinations describes the destinations that the node has so far. managed says for each one whether it is in a managed path, and
-// routed whether the host had a route to it other than the default route.
+// previousDestinations returns two facts about each destination that the node has had until now. managed says whether it was in a managed
+// path, and routed says whether the host had a route to it other than the default route.
 func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 	managed = map[netip.Prefix]bool{}
 	routed = map[netip.Prefix]bool{}
@@ -234,7 +236,7 @@ func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *
 		// not be able to divert an address in another node's block.
 		return blockOwner.cluster == n.cluster && !endpoint.manuallyWritten
 	}
-	if n.cluster.joinedLater {
+	if n.cluster.joinedLater { // The node's cluster was added after another cluster.
 		return false // The address may belong to the cluster that joined first.
 	}
 	// Trust a real pod's address. Trust a manually written one only if the setting reach.podCIDRs contains it.
@@ -257,8 +259,8 @@ func (n *node) hasReadyPod(a netip.Addr) bool {
 // updateNode recomputes a node's state from the kernel's neighbour table (ARP and NDP) and the probe results.
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
-	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state. A node is Excluded if it
-	// is being deleted, or has the label that excludes it from external load balancers.
+	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state.
+	// The Node object is Excluded if it is being deleted, or has the label that excludes it from external load balancers.
 	next := NodeState{Dead: n.dead, AvoidNodePort: !n.object.Ready || n.object.Excluded, Pods: p.prefixBuffer[:0]}
 	// Advance each path's state machine, and record the state of each destination.
 	for i := range n.paths {
@@ -307,7 +309,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		p.stopProbe(check)
 		return Down
 	}
-	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see updateSpares).
+	// A spare node stands in for unreachable nodes. So it is also probed on the NodePorts of their Services, which p.sparePorts lists.
 	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
 	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
@@ -322,12 +324,13 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		}
 		method := string(WayNodePort) + " " + access.address.String() // such as "nodeport 192.0.2.11"
 		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
-		// A spare stays stale, so that the next update removes the extra ports if the node is then no longer a spare.
+		// Keep a spare's probe stale, so that the next update chooses its ports again. If the node has stopped being a spare by then, that
+		// removes the extra ports.
 		check.stale = isSpare
 	}
 	state := p.evaluateProbe(check)
-	// A probe counts a TCP reset as success. But a TCP NodePort that has never accepted a connection is not being forwarded by kube-proxy, so
-	// it counts as down.
+	// A probe counts a TCP reset as success. But a node also sends a reset for a NodePort that kube-proxy does not forward. So the NodePorts
+	// count as down until one has accepted a connection. The exception is a probe of UDP Services, which can never get more than a reset.
 	if state == Up && !check.everAccepted && !check.udpOnly {
 		return Down
 	}
@@ -377,8 +380,8 @@ func (p *Planner) updateSpares() bool {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
-		// If a live node's NodePorts are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
-		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
+		// If a live node's own NodePorts are down, its Services need the spares. Collect their endpoints, until the cluster has enough of them
+		// for a probe. Skip Services with externalTrafficPolicy Local, because other nodes do not forward their traffic.
 		for f := range familyCount {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
 			needsSpares := hasPods && n.state.NodePortStates[f] == Down && !n.dead

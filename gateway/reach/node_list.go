@@ -8,12 +8,12 @@ import (
 	"headgate/internal/sorted"
 )
 
-// listedNode is a Node of the newest snapshot. Nodes of the home cluster (the cluster that defines the routes) keep their names. Other
-// nodes get their cluster's name as a prefix, as in "green/n1".
+// listedNode is a Node of the newest snapshot. With several clusters, the home cluster is the one that has the Ingresses and HTTPRoutes.
+// Its nodes keep their names. The nodes of other clusters get their cluster's name as a prefix, as in "green/n1".
 type listedNode struct {
 	object    *snapshot.Node
 	cluster   *cluster
-	probeName string // identifies the node in probes; unlike its name, it does not depend on which cluster is the home
+	probeName string // identifies the node in probes; with several clusters it always has the prefix, even in the home cluster
 }
 
 func nodesOf(clusters []*cluster) []listedNode {
@@ -36,8 +36,9 @@ func nodesOf(clusters []*cluster) []listedNode {
 func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
+	// Start with all known nodes in unmatchedNodes, and take out those that are still listed. p.nodes first gets only the new nodes.
 	unmatchedNodes := p.nodes
-	p.nodes = map[string]*node{} // at first, this map gets only the new nodes; see below
+	p.nodes = map[string]*node{}
 	p.nodeList = make([]*node, len(all))
 	for i, listed := range all {
 		name := listed.object.Name
@@ -51,8 +52,8 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	// Only the new nodes need their endpoints added. addEndpoints skips nodes that are not in p.nodes, so call it while the map has only the
-	// new nodes. Put the existing nodes back afterwards.
+	// The known nodes already have their endpoints, but the new nodes do not. addEndpoints skips the endpoints of nodes that are not in
+	// p.nodes. So call it now, while that map has only the new nodes, and add the known nodes afterwards.
 	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
@@ -99,8 +100,9 @@ func (p *Planner) followRenames(all []listedNode) {
 	if !slices.ContainsFunc(p.nodeList, renamed) {
 		return
 	}
-	p.updateBackends(sorted.List[*Backend]{}) // an empty list drops all endpoints, which refer to the old node names; Plan adds them again
-	// Index the nodes by their new names.
+	// The endpoints refer to the old node names. Passing an empty list drops them all, and Plan adds them again after this step.
+	p.updateBackends(sorted.List[*Backend]{})
+	// Index the nodes by their new names. A node that no longer exists, or whose new name is taken, is dropped.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {
 		if name, stillExists := nameByMachine[machineOf(n.object)]; stillExists && p.nodes[name] == nil {

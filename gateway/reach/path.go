@@ -35,7 +35,7 @@ type podPath struct {
 	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	wantsManagedRoutes bool // this takes effect only if the node has a next hop; see usesManagedRoutes
+	wantsManagedRoutes bool // headgate should add routes; it does so (usesManagedRoutes) only if a route via the node is possible
 	routes             []Route
 	// Each of these flags is set once a probe has succeeded, through the host's own routes or through managed routes.
 	hostRoutesWorked, managedRoutesWorked bool
@@ -91,8 +91,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.wantsManagedRoutes = p.surelyNeedsManagedRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
-	// A node that does not respond to ARP or NDP is surely down in two cases: it has responded before, or managed routes need it as their next
-	// hop. Otherwise it may only seem to be on this link, and the probe decides.
+	// A node that ignores ARP or NDP is surely down in two cases: it has answered them before, or managed routes need it as their next hop.
+	// Otherwise it may be alive behind a router, although its address is in a connected network. So it is still probed.
 	ignoresARP := n.dead || n.ignoresARP[path.family]
 	isSurelyDown := ignoresARP && (n.hasAnsweredARP || path.wantsManagedRoutes)
 	hasNoRoute := path.way == WayNone
@@ -103,8 +103,7 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	}
 	probeResult := p.probePath(n, path)
 	if ignoresARP {
-		// The path counts as down, but the probe keeps running. If the probe succeeds, the node is not really on this link, and readNeighbours
-		// then stops judging the node by ARP.
+		// The path counts as down, but the probe keeps running. If the probe succeeds, readNeighbours stops judging this node by ARP.
 		path.state = Down
 		return
 	}
@@ -125,8 +124,8 @@ func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State
 		}
 		return
 	}
-	// What to do after a first failure depends on whether the same route works for other nodes. The planner updates all nodes in several
-	// rounds, and in round 0 it has not seen the new results of the other nodes yet. So wait for the next round.
+	// What to do after a first failure depends on whether the host's route works for other nodes. For each plan, the planner updates all nodes
+	// in several rounds. In round 0, it has not seen the new results of all other nodes yet, so wait for round 1.
 	if path.state == Pending && p.round == 0 {
 		p.needsAnotherRound = true
 		return
@@ -178,8 +177,8 @@ func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 			return true
 		}
 	}
-	// If this path has no result of its own yet, go by the other nodes that the same host route covers. Down means that their pods could only
-	// be reached through managed routes.
+	// If this path has no result of its own yet, go by the other nodes that the same route of the host covers, such as the default route. The
+	// state Down means that their pods could only be reached through managed routes.
 	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
@@ -232,7 +231,7 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 				routes = append(routes, route)
 				routeError, routePending = p.installStatus(route)
 				installFailed = installFailed || routeError != ""
-				// Hide a failed installation for repairTime, because the route may be restored by then.
+				// Hide a failed installation for repairTime, because the route may be restored by then. The destination keeps its previous state.
 				if routeError != "" && p.awaitRepair(path) {
 					routeError = ""
 					routePending = d.routePending
@@ -264,7 +263,8 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if holder := p.routeOwners[d.prefix]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
-	// Refuse a new route to a single pod (outsideBlocks) if the host has maxRoutes routes. Keep existing routes, also draining ones.
+	// Routes to single pods outside their node's blocks can be numerous. Once the host has maxRoutes routes, refuse new ones of that kind, but
+	// keep those that are already planned or draining.
 	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
 	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
 		return "this host has too many routes to single pods"
@@ -297,8 +297,9 @@ func (p *Planner) awaitRepair(path *podPath) bool {
 
 // podsToProbe returns the endpoints of a path whose route is in place.
 func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
-	// An address outside the node's blocks may be some server that the default route reaches. Its response would make the path look fine,
-	// and the real pods would never get a route. So leave such addresses out until managed routes have been tried.
+	// An address outside the node's blocks may not be a pod at all, but some server that the default route reaches. Its response would make
+	// the path look fine, and the real pods would never get a route. So until managed routes have been tried, probe only the addresses in the
+	// blocks, if there are any.
 	isBlockWithReadyPod := func(d destination) bool {
 		return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
 	}
@@ -316,7 +317,7 @@ func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
 	return endpoints
 }
 
-// probePath checks the pods whose route is installed.
+// probePath sets up the probe of a path if necessary, and returns its result.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	check := &path.check
 	if !path.routeMissingSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
@@ -336,8 +337,8 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 	return state
 }
 
-// distrustsResets reports whether a firewall, instead of a pod, may have sent the TCP resets that a probe received.
-// That is suspected on a default route that has never worked.
+// distrustsResets reports whether the TCP resets that a probe has received may come from a firewall instead of a pod. That is suspected if
+// the probe goes through the default route, and that route has never led to this node's pods.
 func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	if path.way != WayDefault || path.hostRoutesWorked {
 		return false
@@ -350,7 +351,9 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	return true
 }
 
-// shouldGiveUpManagedRoutes reports, after a failed probe, whether managed routes have never worked and are not worth keeping.
+// shouldGiveUpManagedRoutes reports, after a failed probe, whether to remove managed routes that have never worked. They are removed if
+// they use a tunnel that gets no reply, or if the host's own route is known to lead to pods. Otherwise nothing better is known, and they
+// stay.
 func (p *Planner) shouldGiveUpManagedRoutes(n *node, path *podPath) bool {
 	if !path.usesManagedRoutes() || path.managedRoutesWorked {
 		return false

@@ -67,7 +67,7 @@ type Plan struct {
 type Problem struct {
 	Node    *snapshot.Node
 	Field   string
-	Refused bool // true if the deny-list refuses the node, false if the node does not respond
+	Refused bool // true if headgate refuses the node's address or pod CIDR, false if the node does not respond
 	Message string
 }
 
@@ -112,11 +112,14 @@ type Planner struct {
 	// abandoned has the removed endpoints of dead nodes, whose connections are reset. The value is the time at which the entry expires.
 	abandoned map[netip.AddrPort]time.Time
 
-	hostRouteStates map[hostRouteKey]State      // whether each of the host's routes leads to pods
-	spares          []string                    // nodes whose NodePorts serve as a fallback
-	sparePorts      [familyCount][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
-	freezeReason    string                      // if most nodes were lost at once, the reason for keeping their last good state
-	frozenSince     time.Time
+	// hostRouteStates says for each of the host's own routes whether the probes that go through it reach pods.
+	hostRouteStates map[hostRouteKey]State
+	// spares are a few healthy nodes whose NodePorts are used for the pods of unreachable nodes. sparePorts lists the endpoints of such pods,
+	// so that the NodePorts of their Services can be probed on the spares.
+	spares       []string
+	sparePorts   [familyCount][]nodeEndpoint
+	freezeReason string // if most nodes were lost at once, the reason for keeping their last good state
+	frozenSince  time.Time
 
 	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool // the list of routes, or the targets of the probes, must be rebuilt
@@ -146,7 +149,8 @@ func (p *Planner) Plan(in Input) Plan {
 	p.input = in
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
-	// Bring the nodes, their endpoints and their pod prefixes up to date with the input. The "home servers" are p.homeBackendIPs.
+	// Bring the nodes, their endpoints and their pod prefixes up to date with the input. The "home servers" are p.homeBackendIPs. They belong
+	// to the topology, because no route into another cluster may cover them.
 	homeServersChanged := p.updateHomeServers(&previous)
 	if homeServersChanged || in.topologyChanged(&previous) {
 		p.updateTopology()
@@ -179,7 +183,8 @@ func (in *Input) topologyChanged(old *Input) bool {
 		!reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
 }
 
-// updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
+// updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others. For example, if
+// the NodePorts of one node turn out to be down, the spare nodes need new probes.
 func (p *Planner) updateUntilStable() {
 	for round := range maxRounds {
 		p.round = round
@@ -212,8 +217,9 @@ func (p *Planner) buildTable() *Table {
 	old := p.lastPlan.Table
 	changed := len(old.Nodes) != len(p.nodeList)
 	for _, n := range p.nodeList {
-		state := p.stateToPublish(n)                           // n.published is the node's state in the previous Table
-		if state != n.published && !state.equal(n.published) { // Comparing the pointers first is a shortcut.
+		// n.published is the node's state in the previous Table. Comparing the pointers first is a shortcut.
+		state := p.stateToPublish(n)
+		if state != n.published && !state.equal(n.published) {
 			n.published = state
 			changed = true
 		}
@@ -232,8 +238,8 @@ func (p *Planner) buildTable() *Table {
 	return next
 }
 
-// allPodProbesFail reports whether some probe of pods has failed, and none has succeeded. If there are several clusters, it looks only at
-// the nodes of the cluster that was added to this gateway first.
+// allPodProbesFail reports whether some probe of pods has failed, and none has succeeded. With several clusters, it looks only at the
+// cluster that joined first.
 func (p *Planner) allPodProbesFail() bool {
 	anyUp, anyDown := false, false
 	for _, n := range p.nodeList {

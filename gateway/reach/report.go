@@ -12,19 +12,21 @@ import (
 )
 
 // The Planner decides how this gateway host reaches pods, and this file describes its last plan. p.desired holds the IP routes that the
-// plan wants, and p.input.Observed what was actually found in the kernel.
+// plan wants, and p.input.Observed holds those that were found in the kernel.
 //
-// The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together.
-// For example, a node has an IPv4 path with the destination 10.244.1.0/24. The path's Way is WayRoute, because headgate has added a route
-// via the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If the path goes Down, requests use the
-// node's NodePorts.
+// The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together. A
+// node has two paths in each IP family. The host-routed path has the prefixes to which the host already has routes. The managed path has
+// all others, and headgate may add routes for them.
+//
+// For example, a managed path has the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via the node. Its
+// State is Up, because its check, a repeated TCP probe of the pods, succeeds. If the path goes Down, requests use the node's NodePorts.
 
 // Report describes how this host reaches the pods of each node and Service.
 // `headgate reach -o json` prints this type, so fields may be added but never removed.
 type Report struct {
 	Mode model.ReachMode `json:"mode"`
-	// FreezeReason holds an explanation if most nodes became unreachable at once. The fault is then probably in this host, so their
-	// endpoints stay in use.
+	// FreezeReason is set during a "freeze", which begins when most nodes become unreachable at once. The fault is then probably in this host,
+	// so the endpoints of those nodes stay in use.
 	FreezeReason string `json:"frozen,omitempty"`
 	// Notes describe missing prerequisites, such as the permission to read Nodes.
 	Notes []string     `json:"notes,omitempty"`
@@ -113,8 +115,7 @@ func (p *Planner) EachWay(visit func(node, family string, way Way, state State))
 	}
 }
 
-// isReported reports whether a path has a line in the report. A node has two paths per IP family. The host-routed path has the prefixes
-// to which the host already has routes, and the managed path has all others.
+// isReported reports whether a path has a line in the report.
 func (n *node) isReported(path *podPath) bool {
 	if len(path.destinations) > 0 {
 		return true
@@ -122,14 +123,16 @@ func (n *node) isReported(path *podPath) bool {
 	if path.hostRouted {
 		return false
 	}
-	// A node that is used only through its NodePorts has two empty paths, but still needs one line. The managed path provides it.
+	// A node that is used only through its NodePorts has two empty paths in this family, but still needs one line. The managed path provides
+	// it. This path is the managed one, and is empty, so only the host-routed path is left to check.
 	bothPathsAreEmpty := len(n.hostRoutedPath(path.family).destinations) == 0
 	return bothPathsAreEmpty && n.nodePortChecks[path.family].active()
 }
 
 // effectiveWay returns the way that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) effectiveWay(path *podPath) (Way, State) {
-	// The path's state is the best state of any of its destinations. From best to worst, the ranks are Up, Pending and Down.
+	// The path's state is the best state of any of its destinations, and Down if this host's link to the node is down. Up is better than
+	// Pending, and Pending is better than Down.
 	state := Down
 	for i := range path.destinations {
 		if s := path.stateOf(&path.destinations[i]); s.rank() > state.rank() && !n.linkDown {
@@ -144,7 +147,7 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 	return cmp.Or(path.way, WayNone), state
 }
 
-// Report describes the last plan, without the Services; see Table.Describe.
+// Report describes the last plan. It leaves Report.Services empty; the caller fills that list with the results of Table.Describe.
 func (p *Planner) Report() Report {
 	r := Report{Mode: cmp.Or(p.input.Options.Mode, model.ReachAuto), FreezeReason: p.freezeReason, Nodes: []NodeReport{}}
 	// Note the kinds of objects that could not be read. Skip kinds that are not installed, and kinds that do not affect reachability:
@@ -185,7 +188,7 @@ const silentNodeMessage = "the node does not answer ARP or neighbor solicitation
 // describeIdle reports on a node that has neither routes nor probes.
 func describeIdle(n *node) NodeReport {
 	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignoreReason, "nothing on it needs a route or a probe")}
-	if n.cluster.overlappingCluster != "" && n.ignoreReason == "" { // its cluster has the same pod network as an earlier cluster
+	if n.cluster.overlappingCluster != "" && n.ignoreReason == "" { // another cluster has the same pod network, and keeps the routes to it
 		r.Way = WayNodePort
 		r.Why = n.cluster.whyNodePorts()
 	}
@@ -302,7 +305,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 		return "no route is added: " + access.noRouteReason
 	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
-	case path.failedTrials == 0: // A route would be possible, but headgate has never tried one. So the destination must be forbidden.
+	case path.failedTrials == 0: // A route via the node is possible, but was never tried. So a route to this destination is forbidden.
 		return "no route is added: " + path.destinations[0].refusalReason
 	case access.podRouteTemplate.isOnLink():
 		return "a route through the node did not help"
@@ -318,7 +321,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	choice := t.Choose(b) // uses each pod directly if its node's probes succeed, and otherwise the node's NodePort
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
-	// If requests go to the ClusterIP and the pods are only fallbacks, their failure does not make the Service unreachable.
+	// With u.Reserve, requests go to the ClusterIP, and the pods are only fallbacks. Their failure then does not make the Service unreachable.
 	if podsAreOnlyFallbacks := u.Reserve; !podsAreOnlyFallbacks {
 		r.UnreachableNodes = choice.UnreachedNodes
 		r.Unreachable = choice.AllDown
@@ -328,7 +331,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	for _, peer := range choice.Peers {
 		chosen[peer.Address] = peer
 	}
-	severalClusters := u.Clusters != nil || b.Cluster != ""
+	severalClusters := u.Clusters != nil || b.Cluster != "" // b.Cluster is "" for the home cluster
 	for _, served := range u.Peers {
 		peer, found := chosen[served.Address]
 		if !found && severalClusters { // a peer of another cluster

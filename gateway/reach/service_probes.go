@@ -22,7 +22,7 @@ type ServicePath struct {
 	VIP netip.Addr
 }
 
-// ServiceProbes is the input of the Service prober. It is immutable.
+// ServiceProbes is the input of the component that probes the Services. It is immutable.
 type ServiceProbes struct {
 	// Paths lists the Services to probe, and may be nil. It is a function because it walks all Services: the prober calls it once per
 	// batch of probes, instead of after every change.
@@ -59,16 +59,16 @@ func (t *Table) Sample(b *Backend) []Peer {
 	return sample[:min(len(sample), MaxProbeTargets)]
 }
 
-// worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. That can hold even
-// for a peer that is Down: if headgate's own route leads to the node, and the node is alive, the packets do arrive.
-//
-// p.State is the result of the probes of the network path, and p.Way says how packets get to the peer.
+// worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. p.State is the
+// result of the probes of the network path, and p.Way says how packets get to the peer.
 func worthProbing(p Peer) bool {
 	if p.Draining || p.Way == WayDirect { // WayDirect leaves the path to the kernel's routing, and never probes it
 		return false
 	}
+	// If the pods of a node do not answer although headgate has added a route via that node, the packets still arrive there. A NetworkPolicy
+	// is then a likely cause.
 	if p.State == Down {
-		return p.Way == WayRoute // a route via the node that headgate has added
+		return p.Way == WayRoute
 	}
 	return p.State == Up
 }
@@ -107,6 +107,7 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	}
 	networkIndex := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
 	if networkIndex < 0 { // the VIP is outside the host's subnets
+		// By default, such a VIP is the source only if it is announced by BGP.
 		vipMayBeSource := s.AlwaysVIP || s.BGP
 		return Source{Address: hostAddress}, !vipMayBeSource
 	}

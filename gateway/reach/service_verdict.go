@@ -54,7 +54,8 @@ const (
 	// confirmRounds is the number of rounds that must fail in a row before a Service is reported. A CNI takes some seconds to apply policies
 	// to a new pod, and a dead node takes some seconds to be noticed.
 	confirmRounds = 3
-	// roundsBetweenControlProbes is the number of rounds after which the control port of a reachable Service is probed again.
+	// roundsBetweenControlProbes is how rarely ControlPort (the "control port") is probed while a Service answers. The purpose of those probes
+	// is to learn whether that port normally answers too.
 	roundsBetweenControlProbes = 20
 )
 
@@ -99,7 +100,7 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	case rejectedNow || slices.Contains(round.Outcomes, ProbeTimedOut):
 		m.sawRejection = m.sawRejection || rejectedNow
 		m.recordFailure(path, round)
-	default: // the pods are gone or have no route; the probes of their nodes report that, so give no verdict here
+	default: // the pods are gone or have no route; the probes of their nodes report that, so drop the verdict
 		*m = ServiceMonitor{}
 	}
 }
@@ -141,8 +142,9 @@ func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state 
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
 	}
-	// Timeouts prove a filter only if the control port normally answers. That port cannot be probed through a NodePort at all. And if it was
-	// filtered even while the Service worked, only an ICMP rejection is proof.
+	// Timeouts prove a filter only if the control port would otherwise answer. That is unknown in two cases. Through a NodePort, the control
+	// port cannot be probed at all. And if it was filtered even while the Service worked, its timeout says nothing, so only an ICMP rejection
+	// is proof.
 	lacksProof := viaNodePort || (m.controlPortFiltered && !m.sawRejection)
 	if lacksProof {
 		return ServiceSilent, fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)

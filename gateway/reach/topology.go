@@ -70,15 +70,15 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		p.readClusterNodes(c)
 	}
-	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. Resolve
-	// overlapping pod networks, and keep the nodes of the other clusters from claiming the home cluster's pod addresses.
+	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. If two clusters
+	// have the same pod network, separateClusters drops the blocks of the one that joined later.
 	p.separateClusters(clusters)
 	p.home = clusters[0] // in case no cluster is marked as the home
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
 		p.home = clusters[at]
 	}
-	p.dropNodesInHomeBlocks()
-	p.updateOtherNodes() // records which node addresses belong to the other clusters
+	p.dropNodesInHomeBlocks() // disables the nodes of other clusters whose own address lies in a block of the home cluster
+	p.updateOtherNodes()      // records which node addresses belong to the other clusters
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
@@ -114,7 +114,8 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		if n.cluster != c {
 			continue
 		}
-		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/") // nodes of additional clusters have a prefix, as in "green/n1"
+		// In an additional cluster, the planner's name of a node has a prefix, as in "green/n1". The CNI's objects use the plain name.
+		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
 		// The CNI decides where a node's blocks are recorded. n.blocksFrom names that place, for messages.
 		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
@@ -135,8 +136,8 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		before := n.accessByFamily
 		p.pickNodeAddresses(n, cilium[name].InternalIPs)
 		for f := range familyCount {
-			// After a route has failed, the planner waits before it tries again. If the route has changed, for example because the user has
-			// corrected reach.vxlanPort, end that wait.
+			// If headgate's route to the node has not helped, the planner waits until nextTrial before it tries that route again. End the wait if
+			// the route would now be different, for example because the user has corrected reach.vxlanPort.
 			if n.accessByFamily[f].podRouteTemplate != before[f].podRouteTemplate {
 				n.managedPath(f).nextTrial = time.Time{}
 			}
@@ -169,8 +170,8 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		}
-		// A node cannot be the next hop for a block that contains the node's own address. Oversized blocks, such as 0.0.0.0/0, do not count here,
-		// because they are refused later.
+		// A node cannot be the next hop for a block that contains the node's own address. An oversized block, such as 0.0.0.0/0, must not make
+		// the address unusable, because assignBlocks refuses that block anyway.
 		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
 		switch {
 		case denial != Allowed:
@@ -203,7 +204,8 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			continue
 		}
 		_, entry := p.hostRoutes.find(singleIPPrefix(a))
-		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses.
+		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses. The
+		// assignment repeats until such an address is found. If there is none, the last address stays.
 		if !access.routeToNode.usable() {
 			access.address = a
 			access.routeToNode = entry
@@ -255,13 +257,13 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	}, ""
 }
 
-// connectedPodNetworks returns the connected networks that are really the cluster's pod network. They exist only if this host is itself
-// a node. For example, its block is 10.244.1.0/24, and its CNI gives it the address 10.244.1.1/16. The connected network 10.244.0.0/16
-// then already leads to the blocks of all other nodes.
+// connectedPodNetworks returns the host's connected networks that are in fact the cluster's pod network. The host has such a network only
+// if it is itself a node. For example, the host's own block is 10.244.1.0/24, and its CNI gives it the address 10.244.1.1/16. The connected
+// network 10.244.0.0/16 then already leads to the blocks of all other nodes.
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
-		// pickNodeAddresses marks the host's own node as ignored, so look only at ignored nodes.
+		// Look for the node that is this host. pickNodeAddresses has marked that node as ignored, so skip all nodes that are not.
 		if n.ignoreReason == "" {
 			continue
 		}
@@ -294,7 +296,7 @@ func (p *Planner) assignBlocks() {
 				p.nodesByBlock.add(block, n)
 				continue
 			}
-			// Do not report the refusal if the host needs no route from headgate, because it reaches the block anyway.
+			// Report the refusal only if it matters. It does not if headgate adds no routes at all, or if the host reaches the block anyway.
 			_, entry := p.hostRoutes.find(block)
 			connectedToPodNetwork := podNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count

@@ -240,7 +240,8 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 		e.explainConnection(ctx)
 		return e.Explanation, nil
 	}
-	// port describes the Gateways on the listener's socket. It is nil if no Gateway listens there.
+	// listener is the proxy's socket at which the request arrives. port describes the Gateway listeners on that socket, and is nil if it has
+	// none.
 	listener, port, ok := e.findListener()
 	if !ok {
 		e.explainNoListener()
@@ -337,7 +338,7 @@ func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
 	if err != nil {
 		return err
 	}
-	// The response is decoded twice. view gets the live state of the endpoints, and ParsePeers returns the plain list of them.
+	// Decode the response twice. view has the clusters and the health of each endpoint. ParsePeers below returns the plain list of endpoints.
 	var view luapush.UpstreamPeers
 	if err := json.Unmarshal(raw, &view); err != nil {
 		return fmt.Errorf("decode the endpoints: %w", err)
@@ -367,8 +368,9 @@ func (e *explainer) addRoute() {
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
-		// The fallback route has no backend, and only responds if an annotation, such as a redirect, does so. A 404 means that none did. Remove
-		// the route from the probe's result, so that this step and all later ones report that no rule matches.
+		// No rule has matched, so the router has chosen the fallback route. That route has no backend. It responds with 404, unless one of its
+		// annotations, such as a redirect, responds first. After a 404, it has played no part. So remove it from the probe's result, and this
+		// step and all later ones report that no rule matches.
 		routing.Route = nil
 	}
 	matched := routing.Route
@@ -379,7 +381,7 @@ func (e *explainer) addRoute() {
 	if matched.Type == string(model.PathPrefix) && matched.Path == "" {
 		e.Match.Path = "/" // The proxy stores prefixes without a trailing slash.
 	}
-	e.addSource(Source{
+	e.addSource(Source{ // The router reports the source as a list of five strings.
 		Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4],
 	})
 	e.addRule()
@@ -545,8 +547,8 @@ func (e *explainer) involvedObjects() map[objectName]bool {
 	return involved
 }
 
-// addProblems adds the problems of the objects that handle the request. Other Ingresses for the same hostname are included if no route
-// matched, or if their problem is a conflict over a host or path.
+// addProblems adds the problems of the objects that handle the request. It also adds the problems that may explain why another route did
+// not get the request: those of other Ingresses for the same hostname, and unreadable manifest files.
 func (e *explainer) addProblems() {
 	if e.Result == nil {
 		return
@@ -560,7 +562,8 @@ func (e *explainer) addProblems() {
 	for _, p := range e.Result.Problems {
 		o := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		isConflict := p.Reason == problem.HostConflict || p.Reason == problem.PathConflict
-		// Without its problem, another Ingress of the host might have served the request.
+		// Another Ingress of the host might have served the request, if its problem had not kept it from doing so. That is plausible if no route
+		// matched, or if the problem is a conflict over a host or path.
 		mayHaveLostRequest := noRouteMatched || isConflict
 		fromRivalIngress := sameHost[o] && mayHaveLostRequest
 		// An unreadable file might contain the missing route.

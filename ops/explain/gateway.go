@@ -16,10 +16,11 @@ import (
 	"headgate/sync/assemble"
 )
 
-// `headgate explain` sends a probe request through the proxy, and tells the user how it was routed. This file adds the details for
-// Gateway API. The explainer e combines three things:
+// `headgate explain` sends a probe request through the proxy, and tells the user how it was routed. This file adds the details for Gateway
+// API. The explainer e combines three things:
 //   - e.probeResult is the proxy's report about the probe.
 //   - e.Snapshot holds the daemon's Kubernetes objects, and e.Result holds the routing model and statuses built from them.
+//     e.modelHost and e.modelRoute look up the host and the route that the probe has matched in that model.
 //   - e.Gateway, e.Source, e.Reason, e.Why and e.Status belong to the explanation that is being written.
 
 // These reasons for a failed request only occur on the listeners of Gateway API Gateways.
@@ -78,7 +79,7 @@ func (e *explainer) addSource(s Source) {
 // addRule records which rule of an HTTPRoute or GRPCRoute matched. If the rule splits its traffic by weight, a hint lists the shares.
 func (e *explainer) addRule() {
 	matched := e.modelRoute()
-	// Rules are numbered from 1. Routes of other kinds have 0.
+	// matched.Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is 0 for an Ingress.
 	if matched == nil || matched.Rule == 0 {
 		return
 	}
@@ -87,8 +88,8 @@ func (e *explainer) addRule() {
 	versionSuffix := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	statuses := gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind]
-	// After an invalid edit, the last good version of the object is served, and the status holds it as Fallback. The rule number then refers
-	// to that version.
+	// After an invalid edit, the last good version of the object is served, and its status holds that version as Fallback. The rule number
+	// then refers to that version, so look up the rule's name there.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
 		versionSuffix = " of " + gatewayapi.DescribeServedRules(s.Fallback) // " of the last valid rules (generation 3)"
@@ -126,7 +127,7 @@ func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 // explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
 func (e *explainer) explainListenerRefusal() {
 	r := e.probeResult.Router
-	e.Reason = HostNotFound
+	e.Reason = HostNotFound // the default, if neither case below applies
 	e.Why = r.ListenerRefusal
 	switch {
 	case r.ClosesConnection:
@@ -176,6 +177,7 @@ func (e *explainer) addGatewayProblems() {
 	}
 	port := cmp.Or(e.input.port, defaultPort(e.input.scheme))
 	name := model.HostName(e.input.hostName())
+	// Add each problem that may keep the hostname and port from being served, unless it is listed already.
 	e.addMatchingProblems(func(p problem.Problem) bool {
 		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
 		return gatewayapi.MayPreventServing(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))

@@ -13,12 +13,14 @@ import (
 )
 
 // This file finds the listener that receives the request of `headgate explain URL`. The entry point is findListener.
-// In the explainer, e.input is the user's request, e.Result is the built configuration (nil before the first build), and e.Listeners
-// are the listeners from the host's configuration, which serve Ingresses.
+//
+// There are two kinds of listener. The "configured" listeners, e.Listeners, come from the host's configuration and serve Ingresses. Gateway
+// listeners are grouped by port. A port (model.Port) is an IP address and port number on which Gateways listen. It is Shared if Ingresses
+// are served there too. port.Listeners maps each hostname pattern to the ID of its Gateway listener.
+//
+// In the explainer, e.input is the user's request, and e.Result is the built configuration, which is nil before the first build.
 
-// hostMatch ranks how specifically a port serves a hostname, from worst to best. A port (model.Port) is an IP address and port number on
-// which Gateways listen. It is Shared if Ingresses are served there too. port.Listeners maps each hostname pattern to the ID of its Gateway
-// listener.
+// hostMatch ranks how specifically a port serves a hostname, from worst to best.
 //
 // `headgate explain` often gets a URL without a destination address, and must guess where DNS would send the client. It assumes that the
 // client reaches the port with the best match.
@@ -49,10 +51,11 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 
 // pinnedListener returns the listener to which the hostname is pinned, and the pattern that matched. id is "" if no pin applies.
 //
-// port.Kept holds the pins. A pin reserves a hostname for the listener whose route had it first. For example, an HTTPRoute keeps
-// shop.example.com when an Ingress for that name is created later. Only a more specific pattern beats a pin.
+// A pin reserves a hostname for the listener whose route had it first. For example, an HTTPRoute keeps shop.example.com when an Ingress for
+// that name is created later. port.Kept holds the pins, by hostname pattern.
 func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
-	// The most specific pattern that a pin, a listener or an Ingress uses decides. If that pattern has no pin, the returned ID is "".
+	// A pin on *.example.com does not take shop.example.com from a listener or an Ingress with exactly that name. So stop at the most specific
+	// pattern that anything uses, and return its pin, which may be "".
 	for pattern := range hostPatterns(name) {
 		pinnedID := port.Kept[pattern]
 		servedByIngress := port.Shared && pattern.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(pattern)) != nil
@@ -188,8 +191,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	}
 	wantedNumber := cmp.Or(e.input.port, defaultPort(scheme))
 	bestPort := e.bestGatewayPort(ports, name, wantedNumber)
-	// If the user gave a destination address, the request must go to bestPort in two cases: only Gateways use that address, or bestPort has
-	// the wanted port number.
+	// A destination address from the user can rule out the configured listeners. It does so if only Gateways use that address, or if bestPort
+	// has the wanted port number on it.
 	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
 	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
 	chosenListener, _ := e.listenerOf(bestPort, name)
@@ -197,7 +200,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	if bestPort.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(bestPort, name) == routeNamesHost {
 		e.addHint("%s has routes for this host, but on %s an Ingress goes first", chosenListener.Describe(), bestPort.Address)
 	}
-	// Prefer a configured listener if the Ingresses match the hostname at least as well.
+	// Otherwise, prefer a configured listener if the Ingresses match the hostname at least as well as bestPort does.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
 	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(bestPort, name) >= bestMatch {
 		const noGatewayListener = "" // None is chosen, so the hint may name any Gateway listener.
@@ -211,8 +214,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	return bestPort
 }
 
-// bestGatewayPort returns the port that matches the hostname best. But a port with the wanted number, such as 443, beats a better match on
-// another number, such as 8443, as long as its own match is better than catchAllListener.
+// bestGatewayPort returns the port that matches the hostname best. Ports with the wanted number, such as 443, go before those with another
+// number, such as 8443, even if their match is worse. They lose that advantage only if their match is no better than catchAllListener.
 func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumber uint16) *model.Port {
 	byMatch := func(a, b *model.Port) int {
 		return cmp.Compare(e.gatewayHostMatch(a, name), e.gatewayHostMatch(b, name))
@@ -229,8 +232,8 @@ func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumb
 	return slices.MaxFunc(ports, byMatch)
 }
 
-// hintAtOtherAddresses tells the user about the addresses of Gateway listeners other than chosenListener that match the hostname equally
-// well, which means with the rank bestMatch.
+// hintAtOtherAddresses tells the user if the choice was a guess, because other Gateway listeners match the hostname just as well.
+// chosenListener is the listener that was chosen, and bestMatch is its rank.
 func (e *explainer) hintAtOtherAddresses(ports []*model.Port, chosenListener model.ListenerID, wantedNumber uint16, bestMatch hostMatch) {
 	name := e.input.hostName()
 	var alternatives []string
@@ -279,7 +282,7 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 	destination := e.input.destination
 	if !destination.IsValid() {
 		if len(e.GatewayListeners) > 0 {
-			// The hint follows another one, which says that the daemon has not read its source yet.
+			// "until then" continues the hint that Explain has added, which says that the daemon has not read its source yet.
 			e.addHint("until then, only --address leads to the VIP of a Gateway for certain")
 		}
 		return e.input.chooseListener(all)

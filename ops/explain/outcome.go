@@ -37,7 +37,7 @@ func (e *explainer) addOutcome() {
 	routerFailed := routing.HostUndecodable || routing.Error != "" // the host's entry is unreadable, or a regex has failed
 	// Find out how far the request got: to a listener, to a host, or to a route. Notes are messages that filters left during the probe.
 	switch {
-	case routing.Route == nil && e.Status == http.StatusOK: // The gateway responded successfully without any route.
+	case routing.Route == nil && e.Status == http.StatusOK: // The gateway has responded with 200 itself, before any route was matched.
 		e.Outcome = DirectResponse
 		e.Hints = append(e.Hints, routing.Notes...)
 	case routing.Host == nil && len(routing.Notes) > 0: // A rule for all hosts stopped the request.
@@ -59,7 +59,7 @@ func (e *explainer) addOutcome() {
 func (e *explainer) explainResponseOfRoute() {
 	routing := e.probeResult.Router
 	switch {
-	case routing.Route.RejectedForProtection: // The route exists only to block requests that would bypass access control.
+	case routing.Route.RejectedForProtection: // e.Source is then the object that protects the path, not the one whose rule has matched.
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case routing.Route.Unavailable:
@@ -72,6 +72,7 @@ func (e *explainer) explainResponseOfRoute() {
 		e.Reason = Ambiguous
 		e.Why = routing.Ambiguity
 		e.addHint("have the client send the URL in its plain form, or give both paths the same checks")
+	// CheckedClientIP is set if the route has an IP allow-list. A 403 is blamed on that list unless the list is known to admit the client.
 	case e.Status == http.StatusForbidden && routing.CheckedClientIP != "" && !e.allowListAdmits(routing.CheckedClientIP):
 		e.explainClientRefused(routing.CheckedClientIP)
 	case e.Status == http.StatusRequestEntityTooLarge:
@@ -79,7 +80,7 @@ func (e *explainer) explainResponseOfRoute() {
 		e.Why = fmt.Sprintf("the Content-Length is larger than the %d bytes that the route allows", e.Profile.MaxBodyBytes)
 	case routing.Upstream != nil && routing.Upstream.EndpointCount == 0:
 		e.explainNoEndpoints()
-	case len(routing.Notes) > 0:
+	case len(routing.Notes) > 0: // The filter that has responded is the last one that left a note.
 		e.explainFilterResponse(routing.Notes[len(routing.Notes)-1])
 	default:
 		e.Reason = Unexplained
@@ -101,7 +102,8 @@ func (e *explainer) hintAtUnavailableProvider() {
 	}
 }
 
-// explainFilterResponse handles a response that a filter produced. A status of 400 or more counts as a rejection, and why is its reason.
+// explainFilterResponse handles a response that a filter produced. If its status is 400 or more, the request was rejected, and why is shown
+// as the cause.
 func (e *explainer) explainFilterResponse(why string) {
 	if e.Status < http.StatusBadRequest {
 		e.Outcome = DirectResponse

@@ -39,13 +39,13 @@ func (e *explainer) explainConnection(ctx context.Context) {
 		return
 	}
 	stream, listener := e.findPortOwner()
-	// No service has the port, so try the Gateways' listeners for TLS and HTTP.
+	// findPortOwner knows nothing of the Gateways' listeners for TLS and HTTP. If no stream has the port, look at those.
 	if stream == nil && e.input.transport == model.TCP {
 		port := cmp.Or(e.guessGatewayPort(model.HTTPS), e.guessGatewayPort(model.HTTP))
 		if e.explainTLSRoute(ctx, port) {
 			return
 		}
-		// The port has no TLS listener for this connection, so it is one of the proxy's HTTP or HTTPS listeners.
+		// The connection does not go to a TLSRoute. So if the port belongs to a Gateway, it is one of the proxy's HTTP or HTTPS listeners.
 		if port != nil {
 			listener = cmp.Or(listener, &model.Listener{Scheme: port.Scheme, Address: port.Address})
 		}
@@ -87,8 +87,10 @@ func (e *explainer) socketReceivesQuery(socket netip.AddrPort) bool {
 	return !fromPool
 }
 
-// findPortOwner returns the stream or the HTTP listener that receives the connection, if any. It prefers a stream with exactly the
-// requested address or TLS server name, then a listener, and then any other stream on that port.
+// findPortOwner returns either the stream or the HTTP listener that receives the connection, or neither. The order of preference is:
+//  1. a stream with exactly the requested IP address or TLS server name
+//  2. an HTTP listener from the host's configuration
+//  3. any other plain TCP or UDP stream that could receive the connection
 func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	address := e.input.destination
 	var candidates []*model.Stream
@@ -99,7 +101,7 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
 		}
-		// ServerName is another field than ServerNames. It is set for an Ingress with ssl-passthrough.
+		// ServerNames, above, lists the hostnames of a TLSRoute. A stream that has only the single ServerName is an Ingress with ssl-passthrough.
 		isIngressPassthrough := s.ServerName != ""
 		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
 		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
@@ -157,7 +159,7 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 	e.Filters = services.Features(stream) // e.Filters holds lines of text that describe how the connection is treated
 	e.Source = &Source{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}
 	if stream.Listener != "" { // The stream belongs to a Gateway.
-		e.addSource(*e.Source) // sets e.Source again, and adds where the object was read from
+		e.addSource(*e.Source) // adds the manifest file that the object was read from, if any
 		e.addGatewayListener(stream.Listener)
 		e.Filters = append(e.Filters, services.Targets(stream)...)
 	}

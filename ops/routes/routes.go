@@ -140,16 +140,16 @@ func (t Table) unavailableReason(route *model.Route) string {
 // ClosedReason explains errors in the traffic statistics that the gateway has caused on purpose, by closing a path. A path is closed if its
 // route is unavailable, or if serving it would bypass the access check of another object.
 //
-// key identifies one series of the traffic statistics, which may cover several paths. The result describes the first closed path of that
-// series, or is "" if none is closed.
+// key identifies one series of the traffic statistics. A series covers all paths with the same host, object and Service port. The result
+// describes the first closed path among them, or is "" if none is closed.
 func (t Table) ClosedReason(key traffic.RouteKey) string {
 	for _, host := range t.Model.Hosts {
 		if string(host.Name) != key.Host {
 			continue
 		}
 		for _, route := range host.Routes {
-			// Skip the routes of other series. The proxy counts a route's requests under a text label, and a key is the parsed form of such a label.
-			// So build this route's label, and parse it to get the route's key.
+			// Skip the routes of other series. The only way to get a route's key is to build the text label under which the proxy counts its
+			// requests, and to parse that label.
 			label := string(traffic.AppendLabel(nil, host.Name, route.Source))
 			if traffic.ParseLabel(label) != key {
 				continue
@@ -158,7 +158,8 @@ func (t Table) ClosedReason(key traffic.RouteKey) string {
 				return route.Match.Path.Value + " is closed: " + route.Unavailable
 			}
 			if len(route.Closings) > 0 {
-				// A closing describes requests that this route rejects because another object protects them.
+				// The route itself works, but rejects some requests. For example, a public route for "/" has a closing for /admin, if another object
+				// protects that path.
 				closing := route.Closings[0]
 				protector := closing.For
 				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it",

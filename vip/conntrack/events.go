@@ -25,8 +25,8 @@ const (
 	Destroyed
 )
 
-// Events is a subscription to the events of the flows that headgate forwards, which have the bit Mark in their conntrack mark. Only
-// one goroutine may read the events.
+// Events is a subscription to the events of the flows that headgate forwards. Those flows are recognized by one bit of their conntrack
+// mark, the constant Mark. Only one goroutine may read the events.
 type Events struct{ socket *nfnetlink.Socket }
 
 // Watch subscribes to the events. The caller must close the subscription.
@@ -68,8 +68,8 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 		case m.Type == msgDelete:
 			handle(Destroyed, f)
 		case m.Port != 0:
-			// Ignore a change that a program has made through netlink. m.Port is that program's netlink port ID. It is 0 if a packet has caused the
-			// event.
+			// Ignore a change that a program has made through netlink, such as a flow that headgate has copied from another host. m.Port is that
+			// program's netlink port ID. It is 0 if a packet has caused the event.
 		case f.State == finWait:
 			handle(HalfClosed, f)
 		case f.IsOpen():
@@ -84,7 +84,8 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
 //
 // K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions if it is false. The count starts at
-// the next instruction. So to jump from instruction 3 to the instruction with the index drop, Jt must be drop - 4.
+// the next instruction. So to jump from instruction 3 to the instruction with the index drop, Jt must be drop - 4. An omitted Jt or Jf is
+// 0, which continues with the next instruction.
 func eventFilter() []unix.SockFilter {
 	const (
 		setA          = unix.BPF_LD | unix.BPF_IMM
@@ -127,7 +128,8 @@ func eventFilter() []unix.SockFilter {
 		14: {Code: callExtension, K: findNestedAttr},
 		15: {Code: copyAToX},
 		16: {Code: loadByteAtX, K: unix.NLA_HDRLEN},
-		// Pass Established. Drop closeWait, and the states of the opening handshake, which have lower numbers than finWait.
+		// The TCP states are numbered in order: those of the opening handshake, Established, finWait, closeWait, and further closing states. Pass
+		// Established. Drop closeWait. Then drop whatever is still below finWait, which is the opening handshake.
 		17: {Code: jumpIfEqual, K: Established, Jt: pass - 18},
 		18: {Code: jumpIfEqual, K: closeWait, Jt: drop - 19},
 		19: {Code: jumpIfAtLeast, K: finWait, Jf: drop - 20},

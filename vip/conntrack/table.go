@@ -134,16 +134,17 @@ func (t *Table) Add(f Flow) error {
 		tcp)
 }
 
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, except for transit entries.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, but does nothing if the conflict
+// is with a transit entry.
 //
-// A transit entry tracks packets that this host sees, but that another host translates. For example, a client on this host connects to a
-// VIP that another host serves. This host then already tracks those packets, without NAT. If a copy replaced that entry, both hosts would
-// translate the packets. So Put changes nothing in that case.
+// A transit entry tracks packets that pass through this host, but that another host translates. For example, a client on this host connects
+// to a VIP that another host serves. This host then already tracks those packets, without NAT. If a copy replaced that entry, both hosts
+// would translate the packets.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
-	// Look for the conflict on the client's side.
+	// Add has found a conflict. First look at the client's side, where the entry may simply be an earlier copy of this flow.
 	old, found := t.Find(f.Key)
 	if old.isTransit(f.Key) {
 		return nil
@@ -162,7 +163,8 @@ func (t *Table) Put(f Flow) error {
 	if backendSide.isTransit(toBackend) {
 		return nil
 	}
-	// Remove the conflicting entries of both sides, and try again.
+	// Remove the conflicting entries of both sides, and try again. An entry conflicts on the backend's side if it expects the same replies, so
+	// it is found by the tuple of those replies.
 	fromBackend := tupleKey(f.Protocol, f.Backend, f.Source)
 	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
@@ -210,7 +212,7 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 	return f, err == nil
 }
 
-// isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
-// or the backend is on this host, or is routed through it.
-// Such an entry lacks headgate's mark, and k is its original tuple. The result is false for the zero Flow of a failed Find.
+// isTransit reports whether an entry that Find(k) has returned is a transit entry; see Put. Such entries exist if the client or the backend
+// is on this host, or is routed through it. They lack headgate's mark, and k is their original tuple, not their reply tuple. The result is
+// false for the zero Flow of a failed Find.
 func (f Flow) isTransit(k Key) bool { return !f.HasHeadgateMark && f.Key == k }

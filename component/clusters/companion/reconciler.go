@@ -42,8 +42,9 @@ type Config struct {
 	Logger  *slog.Logger
 	// HeadStart is how long other hosts wait for the leader to make a change before they make it themselves. The default is 2 s.
 	HeadStart time.Duration
-	// Linger delays the removal of a companion's port. The leader marks a port as unused after not needing it for this long. A host that needs
-	// the port clears the mark. If the mark survives the same time again, the leader removes the port. The default is 5 minutes.
+	// Linger sets how slowly an unneeded port of a companion is removed. That takes two periods of this length. After the first, the leader
+	// marks the port as unused. During the second, any host that still needs the port clears the mark. If the mark is still there at the end,
+	// the leader removes the port. The default is 5 minutes.
 	Linger time.Duration
 }
 
@@ -60,9 +61,10 @@ type Reconciler struct {
 	entries              map[snapshot.Key]*entry // owned by Run
 }
 
-// entry is the state of the work on one Service.
+// entry is the state of the work on one Service. The embedded Demand says what this host wants. Its field Needed lists the Service's ports
+// that this host cannot reach without a companion.
 type entry struct {
-	Demand               // its field Needed lists the Service's ports that this host cannot reach without a companion
+	Demand
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
 	refusal    string            // why the last write was refused, for the user
@@ -86,7 +88,7 @@ func New(config Config) *Reconciler {
 	return r
 }
 
-// SetDemands replaces the list of Services and ports for which this host needs companions.
+// SetDemands replaces this host's demands. They have an entry for each Service that has a companion or needs one.
 func (r *Reconciler) SetDemands(demands Demands) {
 	r.demands.Store(&demands)
 	wakeup.Send(r.wake)
@@ -95,7 +97,8 @@ func (r *Reconciler) SetDemands(demands Demands) {
 // SetUpToDate says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
 func (r *Reconciler) SetUpToDate(upToDate bool) { r.setFlag(&r.upToDate, upToDate) }
 
-// setFlag sets isLeader or upToDate. A port may be removed only if both were true throughout its delay, so a change restarts the delays.
+// setFlag sets isLeader or upToDate. A port may be removed only if both flags were true during the whole wait for its removal
+// (Config.Linger). So a change of either flag restarts that wait.
 func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
 	changed := before != value

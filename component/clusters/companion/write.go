@@ -53,10 +53,11 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
-	// ports maps each existing or needed port to whether it is marked as unused. retireUnneededPorts removes a port in two steps. It marks a
-	// port that has not been needed for the duration Linger. If the mark survives that duration again, it deletes the port from the map.
+	// ports has each port that the companion has or needs. The value says whether the port is marked as unused.
 	ports := keptPorts(existing, e.Needed)
-	// Only the leader, which the gateway hosts elect, removes unneeded ports. It does so only while its view of the cluster is up to date.
+	// A port is removed in two steps, so that other hosts can object. retireUnneededPorts first marks a port that has not been needed for the
+	// duration Linger. If no host clears the mark within that duration again, it deletes the port from the map. Only the leader, which the
+	// gateway hosts elect, does this, and only while its view of the cluster is up to date.
 	if r.isLeader.Load() && r.upToDate.Load() {
 		e.retireUnneededPorts(ports, r.config.Linger, time.Now())
 	}
@@ -64,6 +65,7 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if err := r.write(ctx, services, existing, wanted); err != nil {
 		return err
 	}
+	// A Service without a selector gets no companion. Report that only now, after the write above has deleted any existing companion.
 	if original != nil && !selectsPods(original) {
 		return errNoSelector
 	}

@@ -27,9 +27,11 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter does nothing in the proxy, but its presence makes the route fail closed. If a worker's nginx.conf does not have a route's profile
-// yet, the worker responds with 503 if the route has filters, and otherwise serves it with the default profile. So Resolve keeps this
-// filter only on routes that must never be served without inspection.
+// Filter is only a marker that makes a route fail closed. It does nothing in the proxy.
+//
+// Enabling ModSecurity changes the route's profile, which needs a reload of nginx. Until then, the workers lack that profile. They serve a
+// route without filters with the default profile, and so without inspection. For a route with any filter, they respond with 503 instead. So
+// Resolve keeps this filter on exactly those routes that must never be served without inspection.
 type Filter struct {
 	Firewall model.Firewall `json:"-"`
 }
@@ -54,7 +56,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		return nil, nil
 	}
 	if missingParts := describeMissing(requested, options); missingParts != "" {
-		// Problems are reported against this annotation, even if the administrator has turned ModSecurity on for another kind of route.
+		// The problem always names this annotation as the setting, even if the administrator has turned ModSecurity on in another way.
 		setting := env.Claim.Object.Setting("enable-modsecurity")
 		reason := "the gateway's nginx lacks " + missingParts
 		message := reason + "; have the administrator install that and restart headgate; until then the paths "
@@ -68,7 +70,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		}
 		env.Warn(setting, problem.PackageMissing, message+"are served without it")
 	}
-	if !options.HasModule {
+	if !options.HasModule { // The warning above has been given, and the route is served without inspection.
 		return nil, nil
 	}
 	requested.CoreRules = requested.CoreRules && options.HasCoreRules

@@ -187,8 +187,8 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-timer.C: // the next iteration starts the lookups that are due
 		case found := <-results:
 			runningLookups--
-			// Drop the result if the name was removed during the lookup, so that s is nil. If the name was also added again, s is a new state. The
-			// result is then dropped as long as that state has not started a lookup of its own.
+			// Drop the result if it is outdated. If the name was removed during the lookup, s is nil. If it was removed and added again, s is a new
+			// state, and s.running is false until that state starts a lookup of its own.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)
@@ -254,8 +254,9 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	timer.Reset(max(time.Until(next), 0))
 }
 
-// recordResult updates a name's state after a lookup, and schedules the next lookup. If the lookup finds no address at all, both address
-// families keep their last good addresses. If only one of the two queries fails, only that family does.
+// recordResult updates a name's state after a lookup, and schedules the next lookup. If the lookup has found no address at all, it counts
+// as failed, and both IP families keep their last good addresses. Otherwise each family takes its new addresses, unless its own query has
+// failed.
 func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
 	ttl, err := found.result.lowestTTL()
@@ -287,8 +288,8 @@ func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	}
 }
 
-// lowestTTL returns the lowest TTL of the addresses that were found, or an error if there are none. Addresses in one family are enough,
-// because many servers fail AAAA queries for names that have no such records.
+// lowestTTL returns the lowest TTL of the addresses that were found, or an error if there are none. An error in one IP family is ignored if
+// the other has addresses, because many servers fail AAAA queries for names that have no such records.
 func (l lookupResult) lowestTTL() (time.Duration, error) {
 	var ttls []time.Duration
 	for _, family := range []familyResult{l.v4, l.v6} {

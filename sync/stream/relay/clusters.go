@@ -18,16 +18,16 @@ type Cluster struct {
 	Peers   []Peer `json:"peers,omitempty"`
 }
 
-// clustersOf returns an upstream's clusters that either get a share of the traffic or are healthy. It returns nil for a single-cluster
-// upstream.
+// clustersOf converts the clusters of an upstream for the relay's Table. A cluster that gets traffic has a positive weight there. A cluster
+// that gets none has the weight 0, and is listed only if it is healthy. The result is nil for an upstream with a single cluster.
 func clustersOf(u *model.Upstream) []Cluster {
 	if u.Clusters == nil {
 		return nil
 	}
 	var clusters []Cluster
-	for _, c := range u.Clusters.Divide(u.Peers) {
+	for _, c := range u.Clusters.Divide(u.Peers) { // Divide groups the peers by cluster, and works out each cluster's traffic.
 		// TrafficFraction is the share of the traffic that the cluster really gets. A standby that has taken over gets traffic although its
-		// configured weight is 0, so it is given the weight 1.
+		// configured weight is 0. So it is listed as an ordinary cluster with the weight 1.
 		if c.TrafficFraction > 0 {
 			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usablePeers(c.Peers)})
 		} else if c.Healthy() {
@@ -37,6 +37,7 @@ func clustersOf(u *model.Upstream) []Cluster {
 	return clusters
 }
 
+// inUse reports whether the cluster may get new connections.
 func (c *Cluster) inUse() bool { return c.Weight > 0 || c.Standby }
 
 // allPeers returns the peers of all clusters.
@@ -93,8 +94,8 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 }
 
 // rank returns a cluster's priority for the next connection attempt; lower is better. tried lists the peers to which this connection has
-// already failed. Each such failure in the cluster makes it less preferred. A standby ranks after a cluster with one failure, which may be
-// the fault of a single pod, but before a cluster with two.
+// already failed. Each such failure in the cluster adds 2, and being a standby adds 3. So a standby loses to a cluster with one failure,
+// which may be the fault of a single pod, but beats a cluster with two.
 func (c *cluster) rank(tried []netip.AddrPort) int {
 	const failurePenalty, standbyPenalty = 2, 3
 	rank := 0

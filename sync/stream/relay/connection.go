@@ -29,11 +29,12 @@ type flow struct {
 	Local  netip.AddrPort `json:"Local"`
 }
 
-// connState is the state that TCP connections and UDP sessions have in common. The relay is headgate's proxy for both protocols.
-// The exported fields of connections and sessions are saved as JSON when the relay upgrades its binary.
+// connState is the state that TCP connections and UDP sessions have in common. Its exported fields, and those of connections and sessions,
+// are saved as JSON when the relay (headgate's stream process) upgrades its binary.
 type connState struct {
-	service *service // the route that the connection belongs to, with its counters
-	// backend is nil until one is picked. The pointer cannot be saved in an upgrade, so Upstream holds the ID by which it is found again.
+	service *service // the runtime state of the TCP, UDP or TLS route that the connection belongs to
+	// backend is one of the service's weighted destinations, with its endpoints. It is nil until one is picked. The pointer cannot be saved in
+	// an upgrade, so Upstream holds the ID by which it is found again.
 	backend  *backend
 	Upstream model.UpstreamID `json:"Upstream,omitempty"`
 	// flow comes from the PROXY header if there is one, and otherwise from the socket.
@@ -54,7 +55,7 @@ func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	switch {
 	case !s.admits(sender):
 		return denied
-	case s.share.exceeded(): // The namespace has used up its share of the connections.
+	case s.share.exceeded(): // The service's namespace has used up its share of the relay's connection limit.
 		return overLimit
 	}
 	return outcomeServed
@@ -96,9 +97,15 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	}
 }
 
-// connection is a proxied TCP connection. Front is the client's socket, and Back the peer's. An event loop drives it through these
-// steps: read the preface, TLS handshake with the client, connect, TLS handshake with the peer, and copy. The preface and the
-// handshakes are optional. The field Pending of a side holds the bytes that were read from it, but not yet written to the other side.
+// connection is a proxied TCP connection. It has two sides: Front is the socket to the client, and Back is the socket to the peer. The
+// field Pending of a side holds the bytes that were read from it, but not yet written to the other side.
+//
+// An event loop drives the connection through these steps, of which the preface and both handshakes are optional:
+//  1. readPreface reads the preface.
+//  2. route picks a backend, and starts the TLS handshake with the client.
+//  3. forward and connect open a connection to a peer.
+//  4. finishConnect starts the TLS handshake with the peer.
+//  5. copy moves the data in both directions.
 type connection struct {
 	connState
 	// Sender is the socket's remote address, which a PROXY header does not change. It is checked against the source ranges.
@@ -120,8 +127,8 @@ func newConnection(fd int, f flow, now time.Time) *connection {
 	}
 }
 
-// start admits a new connection to a service. It registers even a rejected connection with the event loop, because c.end always undoes that
-// registration.
+// start admits a new connection to a service, and begins its first step. Even a rejected connection is registered with the event loop
+// first, because c.end always unregisters it.
 func (c *connection) start(l *loop, s *service) {
 	result := c.admit(s, c.Sender)
 	err := c.register(l)
@@ -170,7 +177,8 @@ func (c *connection) readPreface(l *loop) {
 }
 
 // parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in c.Front.Pending, because it must be
-// forwarded. If the error is errIncomplete, the returned outcome is the one to report if no more data arrives.
+// forwarded. If the preface is incomplete, the error is errIncomplete. The outcome is then a failure, which the caller reports only if no
+// more data can arrive.
 func (c *connection) parsePreface(l *loop) (outcome, error) {
 	if c.NeedsProxyHeader {
 		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
@@ -193,7 +201,8 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return badServerName, nil
 	}
 	c.NeedsServerName = false
-	// Until now, the connection was counted in a placeholder service for the whole port. Move it to the service of its server name.
+	// Several services share this port, and only the server name tells them apart. So until now, the connection has belonged to a placeholder
+	// service for the whole port. Move it to the real service.
 	c.service.release(outcomeServed)
 	return c.admit(portListener.services.find(name), c.Sender), nil
 }
@@ -202,7 +211,7 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 func (c *connection) route(l *loop) {
 	c.pickBackend()
 	terminatesTLS := len(c.service.Certificates) > 0
-	// Without peers, a handshake would be wasted. forward then finds no peer, and rejects the connection.
+	// If the backend has no peers, skip the handshake, which would be wasted. forward then rejects the connection.
 	if terminatesTLS && len(c.backend.Peers) > 0 {
 		c.beginHandshake(l, &handshake{}) // with the client
 		return
@@ -210,8 +219,8 @@ func (c *connection) route(l *loop) {
 	c.forward(l)
 }
 
-// forward connects to a peer. If the backend expects a PROXY header, it is put before the buffered client data. With TLS to the peer,
-// the header is sent before the handshake instead.
+// forward connects to a peer. If the backend expects a PROXY header, that header is queued in front of the client's pending data. With TLS
+// to the peer, the header must precede the handshake, so the handshake step sends it.
 func (c *connection) forward(l *loop) {
 	c.Front.countBytes(len(c.Front.Pending), &c.service.bytesIn) // Count the client's bytes that were read before this step.
 	c.PeerTLS = c.backend.Identity != ""                         // Identity names the backend's TLS settings.

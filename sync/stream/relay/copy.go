@@ -12,8 +12,9 @@ import (
 // splice(2).
 
 const (
-	// A read copies up to readSize bytes through user space. If it fills the buffer, the following data is moved with splice(2), up to
-	// spliceSize at a time. So a connection buffers at most spliceSize bytes per direction for a slow receiver.
+	// Small amounts of data are copied through user space, in reads of up to readSize bytes. A full read suggests a bulk transfer, so the
+	// following data is moved with splice(2), up to spliceSize at a time. A connection thus buffers at most spliceSize bytes per direction for
+	// a slow receiver.
 	readSize   = 16 << 10
 	spliceSize = 128 << 10
 	// maxRounds bounds the reads for one event, so that a fast connection does not starve the others.
@@ -89,7 +90,7 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		if len(from.Pending) > 0 && to.writable {
 			from.Pending = to.write(from.Pending)
 		}
-		if to.broken {
+		if to.broken { // The data has nowhere to go, so end this direction.
 			from.Done = true
 			from.Pending = nil
 		}
@@ -115,8 +116,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			// Write at once, and keep a copy of what the socket does not accept, because all connections of the loop share the buffer.
 			unsent := to.write(l.buffer[:n])
 			from.Pending = bytes.Clone(unsent)
+			// After a full read, more data may be waiting. A short read has emptied the socket, unless mustDrain is set.
 			useSplice = n == readSize
-			// After a full buffer, more data may be waiting. A short read has emptied the socket, unless mustDrain is set.
 			from.readable = useSplice || from.mustDrain
 		}
 	}

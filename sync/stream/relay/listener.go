@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// port identifies a TCP or UDP address on which the relay listens.
+// port identifies a TCP or UDP address on which the relay (headgate's stream process) listens.
 type port struct {
 	Address   netip.AddrPort  `json:"Address"`
 	Transport model.Transport `json:"Transport"`
@@ -44,8 +44,8 @@ type listener struct {
 	sessions map[flow]*session // only for UDP
 }
 
-// bind opens the socket. siblings are the relay's other sockets that overlap with it, such as 0.0.0.0:53 and 192.0.2.1:53. They need
-// SO_REUSEPORT to coexist.
+// bind opens the socket. siblings are the relay's open sockets that overlap with it, as 0.0.0.0:53 does with 192.0.2.1:53. Overlapping
+// sockets can only coexist if all of them have SO_REUSEPORT, so bind sets that option on the siblings too.
 func (li *listener) bind(siblings []int) error {
 	socketType := unix.SOCK_STREAM
 	if li.Transport == model.UDP {
@@ -98,7 +98,8 @@ func (r *relay) loopsOf(p port) []*loop {
 // openListener binds the socket, unless it was inherited from the previous relay process, and adds it to the event loops.
 func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
-		// Find the open sockets that overlap with this one. wildcard returns the same port on 0.0.0.0 or [::].
+		// Two sockets overlap if they have the same port number, and one of them has the wildcard address. wildcard(a) returns a's port number on
+		// 0.0.0.0 or [::].
 		var siblings []int
 		for _, other := range r.listeners {
 			if other.fd == noFD || other.Transport != li.Transport {
@@ -152,7 +153,8 @@ func (li *listener) ready(l *loop, _ uint32) {
 	if li.Address.Addr().IsUnspecified() {
 		c.Local = localAddress(fd)
 	}
-	// If the port has no single service for all connections, the server name must be read first.
+	// If the port has no single service for all connections, the server name must be read first. Until then, the connection belongs to the
+	// placeholder service.
 	s := li.services[""]
 	if s == nil {
 		s = li.unnamed

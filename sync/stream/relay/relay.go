@@ -25,8 +25,9 @@ const (
 	maxBindings = 256 << 10
 )
 
-// relay is the state of the TCP and UDP proxy process. The daemon sends it a Table of streams (routes). Each stream has a service,
-// which holds its load balancers and counters, and the event loops proxy the connections.
+// relay is the state of headgate's stream process, which proxies TCP and UDP. The daemon sends it a Table of streams, each of which is the
+// configuration of one TCP, UDP or TLS route. The runtime state of a stream, with its load balancers and counters, is called a service. It
+// is not a Kubernetes Service.
 //
 // The relay listens on most ports itself. If a TLS stream shares its port with HTTPS, nginx accepts the connection and "hands it over".
 type relay struct {
@@ -41,16 +42,18 @@ type relay struct {
 	version         string
 
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
-	mu               sync.Mutex
-	tableJSON        []byte                     // the current Table as JSON
-	tableHash        string                     // of tableJSON
-	trustedProxies   []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
-	currentServices  []*service                 // the services of the current Table, in its order
-	services         map[Key]*service           // also includes removed services that linger or still have connections
-	shares           map[string]*namespaceShare // connection limits by namespace
-	listeners        map[port]*listener
-	handoverServices map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
-	routes           tlsRoutes                         // the TLSRoutes of each Gateway listener
+	mu              sync.Mutex
+	tableJSON       []byte                     // the current Table as JSON
+	tableHash       string                     // of tableJSON
+	trustedProxies  []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
+	currentServices []*service                 // the services of the current Table, in its order
+	services        map[Key]*service           // also includes removed services that linger or still have connections
+	shares          map[string]*namespaceShare // connection limits by namespace
+	listeners       map[port]*listener
+	// These two indexes lead from a handed-over connection to its service. handoverServices has the Ingresses with TLS passthrough, by address
+	// and server name. routes has the TLSRoutes of each Gateway listener.
+	handoverServices map[netip.AddrPort]servicesByName
+	routes           tlsRoutes
 	tls              map[tlsSettingsKey]*tlsSettings
 	child            tlsChild // the process that encrypts and decrypts TLS
 }
@@ -111,7 +114,8 @@ func (r *relay) loadTable(encoded []byte) error {
 	return nil
 }
 
-// ensureService returns the service with this key. A newly created one counts as removed until a Table lists it.
+// ensureService returns the service with this key, and creates it if necessary. A new service counts as removed, until updateServices finds
+// it in a Table.
 func (r *relay) ensureService(k Key) *service {
 	if r.shares[k.Namespace] == nil {
 		r.shares[k.Namespace] = &namespaceShare{free: &r.freeConnections}
@@ -122,7 +126,7 @@ func (r *relay) ensureService(k Key) *service {
 	return r.services[k]
 }
 
-// updateServices marks all services as removed, and then revives or creates those that the new Table lists.
+// updateServices marks all current services as removed. It then clears that mark for each stream of the new Table, or creates its service.
 func (r *relay) updateServices(streams []Stream, now time.Time) {
 	for _, s := range r.currentServices {
 		s.removedAt = now
@@ -138,8 +142,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s := r.ensureService(want.Key)
 		s.Stream = want
 		s.removedAt = time.Time{}
-		// Divide maxBindings equally among the namespaces with affinity, and then among the streams with affinity in each namespace. For example,
-		// if there are 2 such namespaces, and this one has 3 such streams, each of them gets a sixth.
+		// Divide maxBindings equally among the namespaces that use affinity, and then among the sticky streams of each namespace. For example, if
+		// 2 namespaces use affinity, and this one has 3 sticky streams, each of those streams gets a sixth.
 		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
 		s.split.update(want.allBackends(), maxBindings/max(1, parts)) // s.split chooses among the stream's weighted backends
 		r.currentServices = append(r.currentServices, s)
@@ -147,8 +151,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	r.pruneServices(now)
 }
 
-// pruneServices deletes the removed services that have no connections, once removedStreamLinger has passed. It then rebuilds r.shares and
-// r.handoverServices from the remaining services.
+// pruneServices deletes the removed services that have no connections, once removedStreamLinger has passed. It also rebuilds r.shares and
+// r.handoverServices, so that they refer only to the remaining services.
 func (r *relay) pruneServices(now time.Time) {
 	r.handoverServices = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)
@@ -204,8 +208,8 @@ func (r *relay) updateListeners() {
 			continue
 		}
 		li := r.ensureListener(s.port())
-		// If services share a port by server name, the port needs a placeholder service for the connections whose name has not been read yet. The
-		// first service of the port sets it up.
+		// Services with a server name share their port. A new connection cannot be assigned to one of them until its ClientHello is read, so it
+		// first belongs to a placeholder service, li.unnamed. Set that up when the port gets its first service.
 		if s.ServerName != "" && len(li.services) == 0 {
 			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.unnamed.AcceptProxy = s.AcceptProxy
@@ -283,7 +287,8 @@ func (r *relay) status() Status {
 	return out
 }
 
-// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers.
+// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers. The runtime files are included
+// even if they have no handler.
 func (r *relay) descriptors() map[int]watcher {
 	all := map[int]watcher{r.files.Lock: nil, r.files.Control: nil, r.files.Intake: nil}
 	for _, l := range r.loops {

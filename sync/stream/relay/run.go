@@ -20,13 +20,13 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config configures the relay, headgate's TCP and UDP proxy process.
+// Config configures the relay, which is headgate's stream process and proxies TCP and UDP.
 type Config struct {
 	// Dir is an existing directory for the relay's Unix sockets and lock file.
 	Dir string
 	// TableFile is an optional file with the last Table (the streams to serve). If it exists, it is loaded at startup.
 	TableFile string
-	// Loops is the number of event loops, at least 1. GOMAXPROCS should be higher.
+	// Loops is the number of event loops, at least 1. GOMAXPROCS should be higher, so that the other goroutines can run too.
 	Loops int
 	// MaxConnections limits the total of TCP connections and UDP sessions. See Capacity.
 	MaxConnections int
@@ -38,7 +38,8 @@ type Config struct {
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
 	// StoreSockets, if not nil, is called when Run ends. It keeps the relay's sockets open outside the process, for example in systemd's file
-	// descriptor store. It gets a map from keys to descriptors. The descriptor numbers change across a restart, and the keys do not.
+	// descriptor store. Its argument maps a key to each descriptor. The next process gets the sockets under other descriptor numbers, and
+	// recognizes them by these keys.
 	StoreSockets func(map[int]int) error
 	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
 	InheritedSockets map[int]int
@@ -86,7 +87,7 @@ func Run(ctx context.Context, c Config) error {
 	r.stopLoops()
 	err = g.Wait()
 	r.accessLog.flush(r.log)
-	// If the sockets can be passed on to the next process, the files of the two Unix sockets must stay. Otherwise remove these files.
+	// Pass the sockets on to the next process, if possible. The files of the two Unix sockets must then stay. Otherwise they are removed.
 	if err == nil && c.StoreSockets != nil {
 		storeErr := r.saveForRestart(c.StoreSockets)
 		if storeErr == nil {
@@ -115,8 +116,9 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStoredTable(c.TableFile)
 	default:
+		// open skips the files that already have a descriptor. Here none has, so it opens the lock file and both Unix sockets.
 		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
-		r.files, err = nothingInherited.open(c.Dir) // opens each file that is not inherited: the lock and both Unix sockets
+		r.files, err = nothingInherited.open(c.Dir)
 		if err != nil {
 			return err
 		}
@@ -132,12 +134,13 @@ func (r *relay) initState(c Config) (err error) {
 	return nil
 }
 
-// loadStoredTable loads the Table from disk. That is needed after a restart too, because the daemon may have changed it while no relay was
-// running.
+// loadStoredTable loads the Table from disk. A restarted relay already has the previous process's Table, but needs this too, because the
+// daemon may have changed the file while no relay was running.
 func (r *relay) loadStoredTable(file string) {
 	table, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.currentServices) > 0 {
-		// The daemon deletes the file when the last stream is removed. Load an empty Table, to drop the previous process's streams.
+		// The relay has inherited streams (currentServices), but the file is gone. The daemon deletes it when the last stream is removed. So load
+		// an empty Table, which drops the inherited streams.
 		table, err = []byte("{}"), nil
 	}
 	if err == nil {
@@ -154,7 +157,8 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	everyMinute := time.NewTicker(time.Minute)
 	defer everySecond.Stop()
 	defer everyMinute.Stop()
-	lastSeenBinary, _ := os.Stat("/proc/self/exe") // nil after an error; os.SameFile then reports a difference to every file
+	// lastSeenBinary starts as the running binary. It is nil after an error, and then differs from every file.
+	lastSeenBinary, _ := os.Stat("/proc/self/exe")
 	for {
 		select {
 		case <-ctx.Done():
@@ -165,7 +169,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 			r.accessLog.flush(r.log)
 		case now := <-everyMinute.C:
 			r.removeExpired(now) // services and session affinity bindings
-		case <-tableLoaded:
+		case <-tableLoaded: // Each new Table is the occasion to look for a new binary.
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(lastSeenBinary, onDisk) {
 				lastSeenBinary = onDisk         // Try each new binary only once.
 				err := r.upgrade(ctx, c.Binary) // replaces this process, and so returns only on failure

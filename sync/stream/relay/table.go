@@ -11,8 +11,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// The relay is the process that proxies the TCP and UDP traffic that the kernel cannot simply forward, for example because it needs TLS
-// or a PROXY header. If a TLS route shares the port 443 with HTTPS, nginx accepts the connection, and "hands it over" to the relay.
+// The relay is headgate's stream process. It proxies the TCP and UDP traffic that the kernel cannot simply forward, for example because it
+// needs TLS or a PROXY header. If a TLS route shares the port 443 with HTTPS, nginx accepts the connection, and "hands it over" to the
+// relay.
 
 // Table is the relay's whole configuration. It contains private keys. It is stored as JSON, which the next release must be able to read.
 type Table struct {
@@ -32,8 +33,8 @@ type Table struct {
 
 // Stream is a TCP, UDP or TLS route, together with its endpoints (peers).
 type Stream struct {
-	Key // the route's Kubernetes object, its address and transport, and its TLS server name (ServerName) if it has one
-	// HandedOver is set if nginx listens on the address, and hands the connections for ServerName over.
+	Key // the route's Kubernetes object, and where clients connect: the address, the transport and, for TLS, the server name (ServerName)
+	// HandedOver is set if nginx, not the relay, listens on the address. nginx then hands over the connections that are for this stream.
 	HandedOver  bool           `json:"handedOver,omitempty"`
 	Sources     []netip.Prefix `json:"sources,omitzero"`      // allowed client networks; nil allows all
 	AcceptProxy bool           `json:"acceptProxy,omitempty"` // expect a PROXY header from clients
@@ -43,8 +44,9 @@ type Stream struct {
 	Affinity    time.Duration  `json:"affinity,omitempty"` // how long a client IP sticks to its peer, or 0
 	// Peers are the endpoints that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
-	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. During an upgrade, a relay of an older release may
-	// read this Table. It ignores Clusters and uses Peers, which therefore omits the clusters with weight 0.
+	// Clusters groups the endpoints by Kubernetes cluster, and is nil if there is only one cluster. If it is set, the relay uses it instead of
+	// Peers. Peers is still filled, because during an upgrade a relay of an older release, which ignores Clusters, may read this Table. Peers
+	// lacks the endpoints of clusters with weight 0, so that such a relay does not use them.
 	Clusters []Cluster `json:"clusters,omitempty"`
 	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. A NodePort is listed here once the gateway reaches the pods
 	// behind it directly.
@@ -53,7 +55,8 @@ type Stream struct {
 	// Backends is set for a route with weighted backends, and then replaces SendProxy, Affinity and Peers.
 	// A relay of an older release ignores it, finds no peers, and rejects connections (fail closed).
 	Backends []Backend `json:"backends,omitempty"`
-	// ServerNames lists the TLS server names (SNI) that select a TLSRoute.
+	// ServerNames lists all TLS server names (SNI) of a TLSRoute. Key.ServerName is the first of them. An Ingress with TLS passthrough has
+	// only Key.ServerName.
 	ServerNames []model.HostName `json:"serverNames,omitempty"`
 	// If Certificates is set, the relay terminates the client's TLS instead of passing it through.
 	Certificates []model.CertificateID `json:"certificates,omitempty"`
@@ -124,15 +127,14 @@ func TableOf(m *model.Model) Table {
 	return t
 }
 
-// isHandedOverByNginx reports whether nginx listens on the stream's port, and hands the connections over to the relay. That requires a
-// stream that is selected by TLS server name. In addition, its port must belong to a Gateway's listener (s.Listener is set) or to an HTTPS
-// listener.
+// isHandedOverByNginx reports whether nginx listens on the stream's port, and hands the connections over to the relay. That is so for every
+// TLSRoute, and for the TLS passthrough of an Ingress if nginx serves HTTPS on the same port.
 func isHandedOverByNginx(m *model.Model, s *model.Stream) bool {
-	if s.ServerName == "" {
+	if s.ServerName == "" { // plain TCP or UDP
 		return false
 	}
 	servesHTTPSOnPort := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
-	return s.Listener != "" || slices.ContainsFunc(m.Listeners, servesHTTPSOnPort)
+	return s.Listener != "" || slices.ContainsFunc(m.Listeners, servesHTTPSOnPort) // Of the TLS streams, only a TLSRoute has a Listener.
 }
 
 // usablePeers returns the ready peers. If there are none, it returns the draining ones, and as a last resort those that fail their

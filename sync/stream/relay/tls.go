@@ -10,13 +10,13 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// The relay proxies TCP connections in epoll event loops (type loop). A connection has two sides: Front is the socket to the client, and
-// Back is the socket to the peer, which is a backend endpoint. c.service is the configured route (stream) to which the connection belongs,
-// such as a TLSRoute. This file adds TLS to either side: beginHandshake hands the socket to a child process, and readHandshakeResult
-// resumes the connection.
+// The relay (headgate's stream process) proxies TCP connections in epoll event loops (type loop). A connection has two sides: Front is the
+// socket to the client, and Back is the socket to the peer, which is a backend endpoint. c.service is the route to which the connection
+// belongs, such as a TLSRoute. This file adds TLS to either side: beginHandshake hands the socket to a child process, and
+// readHandshakeResult resumes the connection.
 
-// tlsSettingsKey is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
-// clients, or the TLS identity that is used to connect to a backend.
+// tlsSettingsKey is the key under which the relay stores TLS settings. Exactly one field is set. For TLS from clients, it is the Gateway
+// listener that has the certificates. For TLS to a backend, it is the backend's "identity", which is the ID of its TLS settings.
 type tlsSettingsKey struct {
 	listener model.ListenerID
 	identity model.BackendTLSID
@@ -48,8 +48,8 @@ func (c *connection) handshakeSide() *side {
 	return &c.Front
 }
 
-// sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection
-// stays as it is, and sweepHandshake tries again.
+// sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, SentToChild stays
+// false, and sweepHandshake tries again.
 func (c *connection) sendToTLSChild(l *loop) {
 	s := c.handshakeSide()
 	key := tlsSettingsKey{listener: c.service.Listener}
@@ -71,19 +71,20 @@ func (c *connection) sendToTLSChild(l *loop) {
 		c.queueTLSWarning(l, err.Error())
 		return
 	}
-	// Replace the TCP socket with the Unix socket for the plaintext. Closing the TCP socket would not remove it from epoll, because the child
-	// holds a copy.
+	// Replace the TCP socket with the Unix socket for the plaintext. Normally, closing a socket also removes it from epoll. Here it does not,
+	// because the child holds a copy, so unwatch it first.
 	l.unwatch(s.FD)
 	closeFD(s.FD)
-	*s = side{FD: plaintextFD, conn: c}
+	*s = side{FD: plaintextFD, conn: c} // also drops the pending bytes of a client, which the child has received as the preface
 	c.Handshake.SentToChild = true
 	if l.watch(plaintextFD, socketEvents, s) != nil { // epoll cannot take another socket.
 		c.end(l, overLimit)
 	}
 }
 
-// readHandshakeResult reads the result of the handshake from the child process: the byte relaytls.Established, or an error message. After a
-// handshake with the peer it starts to copy data. After a handshake with the client it connects to a peer.
+// readHandshakeResult handles an event on the side s during a handshake. It reads the result from the child process: the byte
+// relaytls.Established, or an error message. After a handshake with the peer, it starts to copy data. After a handshake with the client, it
+// connects to a peer.
 func (c *connection) readHandshakeResult(l *loop, s *side) {
 	const maxErrorBytes = 512
 	if !c.Handshake.SentToChild || s != c.handshakeSide() {

@@ -15,8 +15,8 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// tlsChild tracks the child process that encrypts and decrypts for the relay (package relaytls). Its fields may only be changed while
-// the event loops are paused.
+// tlsChild tracks the child process (package relaytls) that does TLS for the relay, which is headgate's stream process. Its fields may only
+// be changed while the relay's event loops are paused.
 type tlsChild struct {
 	args   []string // the arguments that start this binary as the child
 	needed bool     // whether the relay's current configuration uses TLS at all
@@ -35,7 +35,8 @@ func (r *relay) superviseTLSChild() {
 	var running []int
 	for i, pid := range c.pids {
 		var status unix.WaitStatus
-		// A child that has exited is left out of running. For an older child, that is expected, and needs no further action.
+		// Wait4 returns 0 for a child that is still running. Any other child is dropped from the list. Older children are expected to exit, so
+		// only the exit of the current one is handled.
 		switch exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
 		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
@@ -114,8 +115,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	return relayEnd, nil
 }
 
-// tlsSettings holds the TLS settings of one listener or backend identity. They are passed to the child in an in-memory file (memfd),
-// which is created for the first connection that needs it.
+// tlsSettings holds the TLS settings for one Gateway listener, or for connecting to backends. The latter kind is called an identity. The
+// settings are passed to the child in an in-memory file (memfd), which is created for the first connection that needs it.
 type tlsSettings struct {
 	relaytls.Settings
 

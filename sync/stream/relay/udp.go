@@ -18,15 +18,16 @@ const (
 	maxResendBytes = 2048
 )
 
-// session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). PeerFD is
-// its own socket, connected to the peer.
+// session is the UDP equivalent of a connection. The relay (headgate's stream process) has one for each client, and forwards the datagrams
+// between that client and one peer (a backend endpoint). PeerFD is the session's own socket, connected to the peer.
 //
-// A flow is a client's address together with the local address that it sends to. The embedded connState holds the fields that TCP
-// connections have too, such as the service, the chosen backend and the idle Deadline. All methods run on the goroutine of one epoll
-// loop, l. The exported fields are saved as JSON when the relay upgrades its binary.
+// The embedded connState holds the fields that TCP connections have too. Among them are the service, which is the runtime state of the UDP
+// route, the chosen backend, and the idle Deadline. All methods run on the goroutine of one epoll loop, l. The exported fields are saved as
+// JSON when the relay upgrades its binary.
 type session struct {
 	connState
-	// Sender holds the real source and destination of the client's datagrams. Replies go there, even if a PROXY header names another client.
+	// Sender is the flow of the client's datagrams: their real source address, and the local address to which they are sent. Replies go back
+	// to that source. If a PROXY header names another client, only connState.flow has that client.
 	Sender         flow          `json:"Sender"`
 	PeerFD         int           `json:"FD"`
 	BytesIn        uint64        `json:"BytesIn"`
@@ -38,7 +39,7 @@ type session struct {
 	lastDatagram []byte // kept for a retry until the peer has replied
 }
 
-// udpService returns the only service of a UDP listener, or nil. Services are keyed by TLS server name, which UDP does not have.
+// udpService returns the only service of a UDP listener, or nil. A listener stores its services by TLS server name, which is "" for UDP.
 func (li *listener) udpService() *service { return li.services[""] }
 
 // receive reads the datagrams that are queued on a UDP listener, and forwards them.
@@ -70,7 +71,8 @@ func destinationAddr(control []byte, listenAddr netip.Addr) netip.Addr {
 	return listenAddr
 }
 
-// forward sends a client's datagram to the peer of its session. It starts a new session if the client has no valid session.
+// forward sends a client's datagram to the peer of its session. It starts a new session if the client has none, or if the session's service
+// or peer has been removed.
 func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 	if !svc.admits(sender.Client.Addr()) {
 		svc.denied.Add(1)
@@ -79,11 +81,12 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 	s := li.sessions[sender]
 	clientFlow := sender // the original client, which differs from the sender if a PROXY header names it
 	if s != nil && !s.stillConfigured() {
-		s.end(l, outcomeServed)
+		s.end(l, outcomeServed) // outcomeServed is the access log's result for "no failure"
 		s = nil
 	}
-	// Some proxies put a PROXY header before every datagram, and others only before the first. So the first datagram of a session must have
-	// one, and a later datagram has one if it starts with the signature of version 2.
+	// With AcceptProxy, the sender is a proxy that adds PROXY headers. Some proxies put one before every datagram, and others only before the
+	// first. So the first datagram of a session must have a header. A later datagram has one only if it starts with the signature of version
+	// 2.
 	mayHaveHeader := s == nil || bytes.HasPrefix(data, []byte(signatureV2))
 	if svc.AcceptProxy && mayHaveHeader {
 		var err error
@@ -121,14 +124,16 @@ func (s *session) stillConfigured() bool {
 	if s.listener.udpService() != s.service {
 		return false
 	}
-	// Look the peer up in the session's backend. findOrNew returns an empty backend if that one has been removed.
+	// A service splits its traffic among weighted backends. Look up the session's backend, and ask its balancer whether it still has the peer.
+	// If the whole backend has been removed, findOrNew returns an empty one.
 	stillInBackend := s.service.split.findOrNew(s.Upstream).balancer.has(s.peer())
 	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is reachable, the NodePort leaves the
 	// backend, and is listed in BypassedNodePorts. It gets no new sessions, but keeps the existing ones.
 	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
-// connect opens a socket to the next peer to try. If that is not possible, it ends the session and returns false.
+// connect opens a socket to the first peer, or to the next peer after a failure. If that is not possible, it ends the session and returns
+// false.
 func (s *session) connect(l *loop) bool {
 	l.close(s.PeerFD)
 	var result outcome
@@ -137,7 +142,7 @@ func (s *session) connect(l *loop) bool {
 		s.end(l, result)
 		return false
 	}
-	if err := l.watch(s.PeerFD, unix.EPOLLIN, s); err != nil {
+	if err := l.watch(s.PeerFD, unix.EPOLLIN, s); err != nil { // epoll cannot watch another socket.
 		s.end(l, overLimit)
 		return false
 	}

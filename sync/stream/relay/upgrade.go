@@ -21,9 +21,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// The relay is the process that forwards TCP and UDP traffic. It can switch to a new binary without dropping a connection: upgrade
-// writes the relay's state as JSON to an in-memory file, and calls execve with all sockets still open. The new binary then reads that
-// file in resumeAfterUpgrade.
+// The relay (headgate's stream process) can switch to a new binary without dropping a connection. upgrade writes the relay's state as JSON
+// to an in-memory file, and calls execve with all sockets still open. The new binary then reads that file in resumeAfterUpgrade.
 //
 // A Stream is the configuration of one TCP, UDP or TLS route, and a service is the runtime state of that route.
 //
@@ -54,16 +53,17 @@ type state struct {
 
 // serviceState is the saved state of one stream (a TCP, UDP or TLS route), with its open connections and UDP sessions.
 type serviceState struct {
-	Stream        Stream                 `json:"Stream"`
-	Removed       time.Time              `json:"Removed"` // when the stream was removed from the configuration, or zero
-	Counters      StreamStatus           `json:"Counters"`
-	StickyClients map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
+	Stream   Stream       `json:"Stream"`
+	Removed  time.Time    `json:"Removed"` // when the stream was removed from the configuration, or zero
+	Counters StreamStatus `json:"Counters"`
+	// StickyClients is the session affinity of a stream without Stream.Backends. It has the endpoint of each client IP.
+	StickyClients map[netip.Addr]binding `json:"Bound"`
 	Connections   []*connection          `json:"Connections"`
 	Sessions      []*session             `json:"Sessions"`
-	// StickyClientsByBackend holds the session affinity of each entry of Stream.Backends, in the same form as StickyClients.
+	// StickyClientsByBackend replaces StickyClients for a stream with Stream.Backends, and has such a map for each backend.
 	StickyClientsByBackend map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
-	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, so that a binary without
-	// TLS support cannot forward them unencrypted.
+	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, because the new binary may be
+	// of an older release without TLS support, which would forward them unencrypted. Such a binary ignores this field.
 	AwaitingTLS []*connection `json:"Securing"`
 }
 
@@ -140,8 +140,8 @@ func (r *relay) save() *state {
 	for _, s := range r.services {
 		stateOf(s) // Save the service even if it has no open connection.
 	}
-	// descriptors yields each open file descriptor, with the object that handles its events. A session is a UDP exchange, and a side is one of
-	// the two sockets of a TCP connection.
+	// Find the connections through their file descriptors. owner is the object that handles a descriptor's events. A session is a UDP
+	// exchange, and a side is one of the two sockets of a TCP connection.
 	for fd, owner := range r.descriptors() {
 		switch owner := owner.(type) {
 		case handoverConn:
@@ -214,7 +214,7 @@ func (r *relay) restore(previous *state) error {
 		errs = append(errs, r.openListener(li))
 	}
 	for _, handover := range previous.HandoverConns {
-		handover.register(r.loops[0])
+		handover.register(r.loops[0]) // The connections do not remember their event loop, so the first loop takes them.
 	}
 	for _, saved := range previous.Services {
 		errs = append(errs, r.restoreService(saved)...)

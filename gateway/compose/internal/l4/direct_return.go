@@ -52,9 +52,9 @@ func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	})
 }
 
-// Masquerades reports whether the packets for a port must have the edge host's own address as their source, instead of the Service's
-// address. That is necessary when a port uses NAT while its ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that
-// come from the Service's address.
+// Masquerades reports whether NAT must use the edge host's own address as the source for a port, instead of the Service's address. That is
+// necessary while the ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that come from the Service's address. It
+// happens while the address is draining, and when DSR falls back to NAT because all nodes fail their probes.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
 	return d.Draining[port.Address.Addr()] || d.failedProbes[port].FallsBackToNAT
 }
@@ -100,7 +100,7 @@ type directRequest struct {
 	sharers []claim.Key
 }
 
-// These texts are parts of several warnings.
+// These texts are parts of several warnings. trafficPolicyField is also the field for which the warnings are reported.
 const (
 	trafficPolicyField    = "spec.externalTrafficPolicy"
 	hiddenClientIPWarning = "pods do not see the addresses of clients, although the policy is Local: "
@@ -126,8 +126,8 @@ func (s *streamBuild) collectDirectReturnRequests(entry *core.Entry) {
 	// The Service does not ask for DSR, but it may have done so before. Its old connections are then drained.
 	status := service.LoadBalancer.Status
 	hadDirectReturn := status.WrittenByHeadgate && len(status.VIPModeAddresses) > 0
-	// Draining is not possible if the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients
-	// straight to the pods, without a PROXY header.
+	// Draining keeps the ipMode VIP, and that is not possible if the pods now expect the PROXY protocol. With that mode, kube-proxy sends
+	// in-cluster clients straight to the pods, without a PROXY header.
 	sendsProxyProtocol := options.SendProxy != 0
 	if hadDirectReturn && !sendsProxyProtocol {
 		s.addRequests(directRequest{entry: entry, service: service, turnedOff: true})
@@ -251,7 +251,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		failedProbes: map[forward.Key]forward.Verdict{},
 	}
 	var problems []problem.Problem
-	// Then check for shared addresses. Unless an annotation explicitly requests DSR, it is used only if every user of the address can use it.
+	// Then check for shared addresses. The ipMode VIP harms any user of the address that has no DSR. So DSR is used only if every user can use
+	// it, or if an annotation explicitly requests it.
 	for _, p := range plans {
 		if p.turnedOff {
 			out.drain(p)
@@ -263,7 +264,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
 		}
-		writesStatuses := st.Options.Addresses.WaitsForStatus // false, for example, if headgate reads manifest files
+		// DSR cannot start if headgate writes no statuses, as when it reads manifest files, unless the Service has the ipMode VIP already.
+		writesStatuses := st.Options.Addresses.WaitsForStatus
 		if p.ready && !p.hasIPModeVIP() && !writesStatuses {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
@@ -276,7 +278,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	return out
 }
 
-// mayHaveDirectConnections reports whether connections with direct return may be open. A daemon that has just started assumes so.
+// mayHaveDirectConnections reports whether connections with direct return may be open. Until the first probe results have arrived, as after
+// a start of the daemon, it assumes that they are.
 func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 	return st.directVerdicts == nil || slices.ContainsFunc(request.streams, func(s *model.Stream) bool {
 		return st.directVerdicts[forward.KeyOf(s)].InUse
@@ -318,8 +321,7 @@ func (p *directPlan) hasIPModeVIP() bool {
 	return slices.Contains(p.service.LoadBalancer.Status.VIPModeAddresses, p.address)
 }
 
-// refuseSharing disables DSR because another user of the address does not use DSR. It does nothing if an annotation explicitly requests
-// DSR.
+// refuseSharing rules out DSR for a plan, because otherUser shares the address and does not use DSR. An explicit annotation overrides that.
 func (p *directPlan) refuseSharing(otherUser string) {
 	if !p.explicit {
 		p.mustKeepIPMode = false // the ipMode VIP harms the other user of the address
@@ -328,8 +330,9 @@ func (p *directPlan) refuseSharing(otherUser string) {
 	}
 }
 
-// addPlan records a decision. DSR starts in two steps: ipMode becomes VIP once all edge hosts are ready, and the ports switch once the
-// status shows that. While some hosts have not responded, ipMode stays as it is.
+// addPlan records a decision. DSR starts in two steps. Once all edge hosts are ready, the address is added to d.Addresses, which puts the
+// ipMode VIP into the status. Once the status shows that mode, a later build switches the ports on. They stay on even if some host stops
+// being ready, because only an obstacle ends DSR.
 func (d DirectReturn) addPlan(p directPlan) {
 	isOn := p.obstacle == "" && p.hasIPModeVIP()
 	canStart := p.obstacle == "" && p.ready
@@ -401,13 +404,13 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 	return netip.Addr{}
 }
 
-// nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached from
-// this host, because DSR only needs to reach the pod's node.
+// nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if this host cannot reach its pod IP, because
+// DSR only needs to reach the pod's node.
 //
-// controls maps nodes to a healthy endpoint for a control experiment. If a node fails a DSR probe, the prober opens a normal connection
-// to that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
+// controls has a healthy endpoint for some of the nodes, for a control experiment. If such a node fails a DSR probe, the prober opens a
+// normal connection to that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
 func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
-	if st.upstreams.ShiftedFromHome(s.Upstream) {
+	if st.upstreams.ShiftedFromHome(s.Upstream) { // Some of the traffic goes to another cluster than the one that has the Service.
 		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
 			"finish the move with `headgate clusters home`, or annotate the Service with headgate.io/clusters: home"
 	}
@@ -416,8 +419,8 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 	if backend == nil {
 		return nil, nil, ""
 	}
-	// Index the peers by IP address. That is the IP of a pod, or the IP of a node if this host connects through NodePorts. healthy holds the
-	// candidates for controls.
+	// Index the peers by IP address. That is the IP of a pod, or the IP of a node if this host connects through NodePorts, so the loop further
+	// down looks up both. healthy holds the candidates for controls.
 	down := map[netip.Addr]bool{}
 	healthy := map[netip.Addr]netip.AddrPort{}
 	for _, p := range peers {
@@ -428,7 +431,8 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		}
 	}
 	controls = map[netip.Addr]netip.AddrPort{}
-	// Make one entry for each pod, with the address of its node. NodesOf merges the entries of a node into a weight.
+	// Make one entry for each pod, with the address of its node. forward.NodesOf then merges the entries of each node, and counts them as its
+	// weight.
 	pods := make([]model.Peer, 0, len(backend.Endpoints))
 	unknownNodeObstacle := ""
 	for _, endpoint := range backend.Endpoints {

@@ -61,8 +61,9 @@ func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
 	return all
 }
 
-// listenerAddresses returns the addresses of the proxy's listeners. If the edge hosts need the port themselves, it returns only the
-// VIPs, so that forwarding port 22, for example, cannot lock the administrator out.
+// listenerAddresses returns the addresses for an entry of the tcp-services or udp-services ConfigMap. Normally these are the addresses of
+// the proxy's listeners. If the edge hosts need the port themselves (Options.HostPorts), it returns only the VIPs. So forwarding port 22,
+// for example, cannot lock the administrator out.
 func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stream) []netip.Addr {
 	var addresses []netip.Addr
 	for _, l := range s.listenersOf(requested.Class) {
@@ -74,7 +75,7 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	}
 	reservedPort := s.Options.HostPorts[at]
 	var vips []netip.Addr
-	if !reservedPort.OnVIPs { // Otherwise the hosts need the port on the VIPs too.
+	if !reservedPort.OnVIPs { // With OnVIPs, the hosts need the port on the VIPs too, and no address is left.
 		for _, vip := range s.Options.VIPs {
 			// A listener must accept connections on the VIP: its address must be the VIP itself, or a wildcard such as 0.0.0.0.
 			if slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) }) {
@@ -108,9 +109,9 @@ func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.S
 	if older := s.byKey[key]; older != nil {
 		return older
 	}
-	// An older stream on 0.0.0.0 or :: also occupies the port on the configured VIPs. So if the new stream is on such a VIP, look for a stream
-	// on the wildcard address too. A ConfigMap entry is on a VIP if it has an Ingress class, because the dedicated addresses of a class are
-	// VIPs.
+	// An older stream on 0.0.0.0 or :: also occupies the port on the VIPs of the host's configuration, but not on pool addresses. So if the
+	// new stream is on a configured VIP, look for a stream on the wildcard address too. For a ConfigMap entry, that is the case if it has an
+	// Ingress class, because the dedicated addresses of a class are VIPs.
 	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
 	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != ""
 	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
@@ -142,8 +143,8 @@ func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *cla
 	if !isServiceOrConfigMapEntry {
 		return true
 	}
-	// owner describes the Gateway listener that has the port, or is "". The second argument excludes listeners on 0.0.0.0 and ::, which do not
-	// cover a pool address.
+	// owner describes the Gateway listener that has the port, or is "". For a stream on a pool address, the second argument makes the search
+	// skip listeners on 0.0.0.0 and ::, because those do not cover pool addresses.
 	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(requested, stream))
 	if owner == "" {
 		return true
@@ -182,8 +183,8 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 	return true
 }
 
-// These are the quotas of one namespace. A port that listens on two addresses counts as two streams. A source range (an allowed range of
-// client IPs) counts once for each stream that has it.
+// These are the quotas of one namespace. A port that listens on two addresses counts as two streams. A socket is needed for each stream
+// that the stream process listens for. A source range (an allowed range of client IPs) counts once for each stream that has it.
 const (
 	maxStreams      = 8192
 	maxSockets      = 256

@@ -46,9 +46,9 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
-	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. If a tenant's TLSRoute lists that name, the name is
-	// removed from the route. If the route lists *.example.com, it would still get the dashboard's connections. To prevent that, a second
-	// stream without backends takes the exact hostname, and refuses those connections.
+	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. So `allowed` is the request without that name. But a
+	// tenant's TLSRoute for *.example.com would still get the dashboard's connections. To prevent that, the route gets a second stream without
+	// backends, which takes the exact hostname and refuses those connections.
 	allowed := *requested
 	var blockedNames []model.HostName // empty, or just the dashboard's hostname
 	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
@@ -92,7 +92,7 @@ func (s *streamBuild) addStreamPerAddress(
 		stream := template
 		stream.Address = address
 		// The kernel cannot forward between IPv6 and IPv4. So skip an address if no backend has its IP family, such as the IPv6 address of a
-		// dual-stack listener with only IPv4 backends. But if no address has a backend, keep all addresses.
+		// dual-stack listener with only IPv4 backends. If that would skip every address, skip none, so that the route keeps its port.
 		if stream.KernelCanForward() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
 			continue
 		}
@@ -168,9 +168,9 @@ func (s *streamBuild) winsServerName(listener *placement.Listener, name model.Ho
 	return true
 }
 
-// resolveBackends looks up the route's Services, and returns the backends. It also adds them to stream.Backends, and copies the options
-// from the Services' annotations to the stream. The backends have no upstreams yet, because an upstream depends on the stream's address.
-// assignUpstreams adds them later.
+// resolveBackends looks up the route's Services, and returns the backends. It also fills in the template `stream`: it adds the backends,
+// and the options from the Services' annotations. The backends have no upstreams yet, because an upstream depends on the address of the
+// final stream. assignUpstreams adds them for each address.
 func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
 	for _, claimed := range requested.Backends {
 		// backendOf and setOptions work on a stream with one backend, so wrap each backend in such a stream.
@@ -217,9 +217,9 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 	return list
 }
 
-// canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
+// canOpenSocket returns false, and records a problem, if the stream process would have to listen on a TCP port that nginx already occupies.
 func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
-	// Only a plain TCP stream that the kernel does not forward needs a socket of its own.
+	// Only a plain TCP stream can have that conflict. The kernel forwards without a socket, and nginx hands over TLS connections itself.
 	if stream.KernelCanForward() || stream.ServerName != "" || stream.Transport != model.TCP {
 		return true
 	}
@@ -236,9 +236,9 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 // excludeDashboardHost keeps a TLSRoute from getting the connections for the dashboard's reserved hostname, unless the route is in the
 // dashboard's namespace. lua/headgate/route/protection/reserved.lua does the same for HTTP.
 //
-// remaining is names without the reserved hostname. toBlock holds that hostname if the caller must add a stream that refuses its
-// connections. That is necessary if one of the names matches the hostname, unless the dashboard has its own route on this listener. Such a
-// route has the exact name, and so wins over a wildcard anyway.
+// remaining is names without the reserved hostname. If one of the names matches that hostname, exactly or as a wildcard, toBlock holds it,
+// and the caller adds a stream that refuses its connections. toBlock stays empty if the dashboard has its own route on this listener,
+// because that route has the exact name and so wins anyway.
 func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
 ) (remaining, toBlock []model.HostName) {

@@ -18,16 +18,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file turns the ports that objects request (claim.Stream) into the streams that the gateway serves (model.Stream), with one for
-// each address. A core.Entry is the state of one such object, and its field Served is the version in force, or nil.
-// A request says where it wants to listen:
+// This file turns the ports that objects request (claim.Stream) into the streams that the gateway serves (model.Stream). A stream is one
+// forwarded TCP or UDP port on one address, so a request can give several streams. A core.Entry is the state of a requesting object, and
+// its field Served is the version in force, or nil. The field On of a request says where it wants to listen:
 //
 //   - OnAllocated: on the addresses that a LoadBalancer Service has been assigned.
 //   - OnListeners: on the addresses of the proxy's listeners, for an entry of the tcp-services or udp-services ConfigMap.
 //   - OnGateway: on a Gateway's listener, for a TCPRoute, UDPRoute or TLSRoute.
+//   - OnHTTPS: on the proxy's HTTPS port, for an Ingress with TLS passthrough.
 
-// streamOutputs holds the streams (forwarded TCP and UDP ports) of the last build, and their dependencies. Streams compete for
-// addresses and ports, so all are rebuilt when one changes. Changed endpoints affect only the upstreams.
+// streamOutputs holds the streams of the last build, and their dependencies. Streams compete for addresses and ports, so all are rebuilt
+// when one changes. A change of endpoints needs no rebuild, because a stream refers to its upstream only by ID.
 type streamOutputs struct {
 	collectedStreams
 	all  []*model.Stream // sorted
@@ -60,14 +61,14 @@ type streamBuild struct {
 	*Stage
 	collectedStreams
 	addressesByOwner map[claim.Key][]model.ServiceAddress
-	usageByNamespace map[string]streamUsage    // quota usage, by namespace
+	usageByNamespace map[string]streamUsage    // how much of its quota of streams each namespace has used
 	routeSlots       map[RouteSlot]*core.Entry // the route that has won each Gateway listener, or each server name on one
 	entryOverQuota   *core.Entry               // the object that has just exceeded its quota; its other ports are skipped
 	problems         []problem.Problem
 }
 
-// Build rebuilds the streams if anything that they depend on has changed. It returns which route has won each Gateway listener or, on a TLS
-// listener, each server name. It returns nil if nothing has changed.
+// Build rebuilds the streams if a requesting object or one of their Services has changed. It returns which route has won each Gateway
+// listener or, on a TLS listener, each server name. It returns nil if nothing has changed.
 func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	in := &st.Inputs
 	out := &st.built
@@ -187,13 +188,16 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 		if !withinQuota {
 			continue
 		}
-		// A stream without an upstream keeps its port, but refuses connections.
+		// If the backend is unusable or the object must fail closed, the stream gets no upstream. It then keeps its port, but refuses
+		// connections.
 		hasBackend := port != 0
 		mustFailClosed := entry.ClosedReason != ""
 		if hasBackend && !mustFailClosed {
 			ref := upstream.StreamRef(service.Key, port, &stream)
+			// Upstreams normally exclude the API server. A Service that may forward to it gets a separate upstream, which no object in the cluster
+			// can reference.
 			if s.mayForwardToAPIServer(requested, service) {
-				ref = ref.ForAppliedService() // a separate upstream, which no object in the cluster can reference
+				ref = ref.ForAppliedService()
 			}
 			stream.Upstream = ref.ID()
 			s.usedUpstreams[ref] = struct{}{}
@@ -260,9 +264,9 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The previous annotations then stay
-	// in effect, which LacksProxyProtocol detects. The gateway would send no PROXY header, but the pods expect one, and would trust a header
-	// that the client has forged. So refuse connections.
+	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The last good annotations then
+	// stay in effect, and they lack the PROXY protocol. So the gateway would send no PROXY header. But the pods expect one, and would trust a
+	// header that the client has forged. Refuse connections in that case.
 	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
 	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,
