@@ -41,7 +41,7 @@ type turnResponse struct {
 	Claimed bool `json:"claimed"`
 }
 
-// handler tells another host whether this host currently claims the turn. A message's Head is its payload.
+// handler tells another host whether this host currently claims the turn. The field Head of a group.Message is its JSON payload.
 func (t *turns) handler() http.Handler {
 	return group.Handler(func(context.Context, group.Message[struct{}]) group.Message[turnResponse] {
 		until := t.claimedUntil.Load()
@@ -61,7 +61,8 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 		case <-time.After(rand.N(maxJitter)):
 		}
 	}
-	// Ask once before claiming the turn. Asking is slow if a host is silent, and a claim would block the other hosts for all that time.
+	// The hosts are asked twice, before and after the claim. Only the second time is needed for safety. The first time finds the silent hosts:
+	// waiting for them is slow, and a claim would block the other hosts for all that time.
 	first := t.poll(ctx, members)
 	if listErr != nil { // a failure to list the hosts counts like a silent host
 		first.silenceMessage = listErr.Error()
@@ -78,7 +79,8 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 	if first.silenceMessage != "" && time.Since(t.silentSince) < maxSilence {
 		return "waiting for up to two minutes, because " + first.silenceMessage
 	}
-	// Claim the turn, and ask the responsive hosts again. Withdraw if one of them has claimed it too, or no longer responds.
+	// Claim the turn, and ask the responsive hosts again. If one of them has claimed it too, or has stopped responding, withdraw by restoring
+	// the previous value.
 	turnEnd := time.Now().Add(maxTurn)
 	previous := t.claimedUntil.Swap(&turnEnd)
 	second := t.poll(ctx, first.responsive)

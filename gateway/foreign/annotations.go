@@ -81,16 +81,17 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	// headgate has annotations of its own that replace common nginx snippets. They work only on Ingresses. On another kind of object, such an
-	// annotation is not enforced, so it is a finding if it would restrict access.
+	// headgate has annotations of its own (with snippet.TypedPrefix) that replace common nginx snippets. They work only on Ingresses. On
+	// another kind of object, such an annotation is not enforced, so it is a finding if it would restrict access.
 	isMisplacedOwnAnnotation := strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress"
 	if isMisplacedOwnAnnotation && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// headgate implements ingress-nginx's annotations, possibly under a custom prefix such as example.com. The product's lists have the
-		// standard prefix, so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
+		// On Ingresses, headgate enforces the annotations of ingress-nginx, possibly under a custom prefix such as example.com. The product's
+		// lists have the standard prefix, so example.com/auth-url must be looked up as nginx.ingress.kubernetes.io/auth-url. An annotation under
+		// any other prefix than the configured one is not enforced.
 		canonicalName := name
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
 		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
@@ -107,7 +108,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
-		if limitsExposure && selectsPublicEndpoint(value) {
+		if limitsExposure && selectsPublicEndpoint(value) { // The annotation could make the backend private, but this value does not.
 			return Finding{}, false
 		}
 		// By default, the Effect of a finding is FailsClosed. The two milder effects below only cause a warning.
@@ -122,11 +123,13 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	return Finding{}, false
 }
 
-// hasEnforcedEquivalent reports whether the Ingress has the same annotation and value under the prefix that headgate implements.
-// Helm charts that support several ingress controllers write such duplicates, for example the same allow-list for HAProxy and nginx.
+// hasEnforcedEquivalent reports whether another product's annotation is redundant, because the Ingress has the same annotation and value
+// under the prefix that headgate implements. Helm charts that support several ingress controllers write such duplicates, for example the
+// same allow-list for HAProxy and nginx.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
-	// Products have different names for an IP allow-list, and headgate accepts two. Compare with whichever of the two the Ingress has.
+	// Products have different names for an IP allow-list. Translate the name to one of the two that headgate accepts, whichever the Ingress
+	// has.
 	if isAllowlist(shortName) {
 		shortName = "allowlist-source-range"
 		if objectAnnotations[r.prefix+shortName] == "" {
@@ -183,7 +186,8 @@ func asSnippet(name, value string) snippet.Ingress {
 	return snippet.Ingress{Configuration: value}
 }
 
-// snippetRestrictsAccess reports whether nginx snippets restrict access, or contain something that would make the route fail closed.
+// snippetRestrictsAccess reports whether nginx snippets restrict access. It is also true if headgate cannot translate them safely, because
+// a route with them would fail closed.
 func snippetRestrictsAccess(in snippet.Ingress) bool {
 	result := new(snippet.Translator).Translate(in)
 	if result == nil {

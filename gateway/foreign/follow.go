@@ -18,6 +18,9 @@ import (
 // `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file detects later changes
 // to the access rules of the originals. For example, a Traefik Ingress is converted to an HTTPRoute, and its author then adds a login to
 // the Ingress. The HTTPRoute has no login, so it must reject all requests (fail closed).
+//
+// An "access rule" is a request matcher, such as a host and a path, together with the access control that applies to it. Each is identified
+// by a hash of both, and a copy lists the hashes of the rules that it was converted from.
 
 // The migration links each copy to its originals with these annotations.
 const (
@@ -43,7 +46,8 @@ type Edits struct {
 	outdatedCopies map[claim.Key]claim.PolicyRef
 	// unenforcedRules lists, by namespace, the access rules of the old gateway that no copy enforces.
 	unenforcedRules map[string][]unenforcedRule
-	// originalByCopy maps each copy to its first original, from which its routing rules were converted.
+	// originalByCopy maps each copy to the object from which its routing rules were converted. That is the first of its originals; the others
+	// are policies and filters.
 	originalByCopy map[claim.Key]claim.Key
 }
 
@@ -63,9 +67,12 @@ func (e Edits) HasSameEffect(other Edits) bool {
 	return len(e.unenforcedRules) == 0 || maps.Equal(e.originalByCopy, other.originalByCopy)
 }
 
-// FailClosedRefs returns nil if no edit affects the object. Otherwise it returns a policy reference that names no policy, and only
-// carries a reason in UnappliedEdit. Like a reference to a missing policy, it makes the object fail closed.
-// Only copies and adopted Ingresses (of a class that headgate has taken over) can be affected.
+// FailClosedRefs returns nil if no edit affects the object. Otherwise it returns a policy reference for the caller to attach. That
+// reference names no policy, and only carries a reason in UnappliedEdit. Like a reference to a missing policy, it makes the object fail
+// closed.
+//
+// A copy is affected if its own original has changed. A copy or an adopted Ingress (one of a class that headgate has taken over) is also
+// affected if the old gateway has a new, unenforced rule for one of its hosts in the same namespace.
 func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 	if ref, found := e.outdatedCopies[object.Key()]; found {
 		return []claim.PolicyRef{ref}
@@ -76,9 +83,9 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		return nil
 	}
 	for _, rule := range e.unenforcedRules[object.Meta.Namespace] {
-		// Suppose that an Ingress with a login gains the path /api. That counts as a new, unenforced rule. The Ingress's own copy may keep
-		// serving, because the login applies to all paths of an Ingress, so the copy already has it. But another object on the same host might
-		// serve /api without the login, and must fail closed.
+		// Suppose that an Ingress with a login gains the path /api, which is a new, unenforced rule. Another object on the same host might serve
+		// /api without the login, and must fail closed. But the Ingress's own copy is exempt: a login applies to all paths of an Ingress, so the
+		// copy already has it.
 		if rule.object == original && original.Kind == "Ingress" {
 			continue
 		}
@@ -110,9 +117,9 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 		sorted.EqualSlices(a.TCPRoutes, b.TCPRoutes) && sorted.EqualSlices(a.UDPRoutes, b.UDPRoutes)
 }
 
-// editDetector holds the state of one call of DetectEdits. It identifies each access rule of an original by a hash. For example, a copy
-// lists the hash h1:
-//   - If its original now has h1 and h2, then h2 is a new rule that no copy "covers".
+// editDetector holds the state of one call of DetectEdits. A rule is "covered" if a copy or headgate.yaml lists its hash. For example, a
+// copy lists the hash h1:
+//   - If its original now has h1 and h2, then h2 is a new rule that is not covered.
 //   - If its original now has only h2, then the converted rule has changed, and the copy is outdated.
 type editDetector struct {
 	Edits                                 // the result
@@ -146,8 +153,8 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 			d.checkCopy(key, route.(snapshot.Route).LabelsAndAnnotations().Annotations)
 		}
 	}
-	// Then find the rules that nothing covers. Look first in the Ingresses and routes that have been converted, which are among the keys of
-	// coveredHashes, and then in Traefik's own objects.
+	// Then find the rules that nothing covers. For Ingresses and routes, look only at those that have been converted, which are keys of
+	// coveredHashes. Traefik's own objects are all checked, whether or not they have a copy.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.coveredHashes), byName) {
 		if isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway" {
@@ -185,9 +192,11 @@ func (d *editDetector) cachedRules(key claim.Key) []accessRule {
 	return d.rules[key]
 }
 
-// checkCopy marks a route as outdated if one of its originals has changed. It ignores routes that are not copies.
-// Any user can write the annotations, so they must not affect other namespaces. A copy can therefore cover only the originals in its own
-// namespace, and TLSOptions, which all namespaces share.
+// checkCopy marks the rules that a copy lists as covered, and marks the copy as outdated if one of its originals has changed. It ignores
+// routes that are not copies.
+//
+// Any user can write the annotations, and must not be able to hide another namespace's new rules that way. A copy can therefore cover only
+// the originals in its own namespace, and TLSOptions, which all namespaces share.
 func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
@@ -285,8 +294,8 @@ func (d *editDetector) checkTraefikObject(key claim.Key, object *snapshot.Foreig
 	}
 }
 
-// recordUncovered returns the rules of an object that are not covered. Those that may reject clients are also recorded as unenforced.
-// The others belong to public routes.
+// recordUncovered returns the rules of an object that are not covered. Those that may reject clients are also recorded as unenforced, which
+// makes their hosts fail closed. The others are new public routes, so missing them exposes nothing.
 func (d *editDetector) recordUncovered(key claim.Key, rules []accessRule, advice string) (uncovered []accessRule) {
 	for _, rule := range rules {
 		if covered := d.coveredHashes[key]; covered[Unchecked] || covered[rule.hash] || covered[rule.hashWithoutClass] {

@@ -38,12 +38,12 @@ type Finding struct {
 	Section string
 	// Description names the finding in messages, for example `annotation "konghq.com/plugins" (Kong)`.
 	Description string
-	// Policy is Kind/name of the policy, or "" for an annotation.
+	// Policy is Kind/name of the policy, or "" if the finding is not a policy.
 	Policy string
 	Effect Effect
 	// Annotation and Value are the name and the value of the annotation, if the finding is an annotation.
 	Annotation, Value string
-	// ForeignObject identifies the other product's policy or filter itself, if the finding is not an annotation.
+	// ForeignObject is the full key of the other product's policy or filter. It is the zero value for an annotation.
 	ForeignObject claim.Key
 	// Advice tells the user how to replace the finding with an EdgePolicy in headgate.yaml. It may be empty.
 	Advice string
@@ -75,8 +75,8 @@ func AcceptRisk(findings []Finding) {
 }
 
 // FailClosedOnPrivateEntryPoints makes an Ingress fail closed if it selects a Traefik entry point that may be private, such as "internal".
-// Normally that only causes a warning (MayExpose). This function is for the case that headgate has taken over Traefik's ingress class. The
-// author of the Ingress has then not chosen headgate, and still expects the Ingress to be private.
+// Normally that only causes a warning (MayExpose), because the author of the Ingress has chosen headgate. Call this function if headgate
+// has taken over Traefik's Ingress class. The author has then written the Ingress for Traefik, and still expects it to be private.
 func FailClosedOnPrivateEntryPoints(findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
@@ -87,8 +87,9 @@ func FailClosedOnPrivateEntryPoints(findings []Finding) {
 	}
 }
 
-// RemoveReplaced removes the findings whose policy or Service the user has declared as replaced.
-// list is the value of the annotation snapshot.ReplacesAnnotation: "Kind/name" entries, separated by commas or spaces.
+// RemoveReplaced removes the findings that the user has declared as replaced, with the annotation snapshot.ReplacesAnnotation. list is the
+// value of that annotation: "Kind/name" entries, separated by commas or spaces. An entry names either a policy, or a Service, and then
+// covers all annotations of that Service.
 func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
@@ -116,11 +117,11 @@ func (f *Finding) Why() string {
 	return fmt.Sprintf("%s on %s is not enforced", f.Description, f.Target)
 }
 
-// Problem converts the finding to an error or warning on a field of the affected object. The object is passed as its claim, which is
-// the parsed form of an Ingress, a route or a Gateway.
+// Problem converts the finding to an error or warning on a field of the affected object. affected is the parsed form of that Ingress, route
+// or Gateway.
 func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
-	whereToAnnotate := "" // the end of the last message below
+	whereToAnnotate := "" // appended to the advice to set the annotation that accepts the risk, in the last message below
 	// The finding may be on another object, such as the Gateway or the Service of the affected route. The user must then put the annotation
 	// that accepts the risk on that object.
 	if f.Target != affected.Key() {
@@ -149,8 +150,9 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
-	// The message warns that simply removing the setting makes the route public, and that the annotation which accepts the risk does so too.
-	// It also names the safe alternative, which comes before the annotation because `headgate status` truncates long lines.
+	// The message says that there are two ways to get the route served again, and that both make it public: removing the setting, or adding
+	// the annotation that accepts the risk. The safe alternative is named before that annotation, because `headgate status` truncates long
+	// lines.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		subject, consequence, alternative, snapshot.IgnoreForeignAnnotation, whereToAnnotate))

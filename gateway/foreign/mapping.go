@@ -34,9 +34,8 @@ type Mappings struct {
 //
 // A Finding has one of two forms:
 //   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
-//   - A foreign policy or filter: ForeignObject identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a
-//
-//     policy.
+//   - A foreign policy or filter: ForeignObject identifies it, and Target is the object that it applies to. Policy is set only for a
+//     policy, to its "Kind/name".
 //
 // Finding.Section limits a finding to one listener or rule.
 type Mapper struct {
@@ -56,10 +55,11 @@ type TargetAliases struct {
 // Replace applies the mappings to the findings of one object. unresolved has the findings without a mapping, each with advice on how to add
 // one.
 //
-// refs has the EdgePolicies that the caller must attach to the object. They come from entries that replace a finding, but do not name the
-// object as a target. The policy of an entry that names the object is attached anyway.
+// refs has the EdgePolicies that the caller must attach to the object, in place of the replaced findings. An entry with "targets" or
+// namespaces contributes none, because its policy is attached to those objects anyway. refs comes from the entries that apply wherever the
+// replaced item is referenced, like the example at Mappings.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
-	if !m.ServesForeignObjects {
+	if !m.ServesForeignObjects { // headgate.yaml then replaces nothing, and the messages must not suggest a mapping.
 		return findings, nil
 	}
 	for _, f := range findings {
@@ -79,8 +79,9 @@ func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved [
 	return unresolved, refs
 }
 
-// RequiredMappings lists everything that needs a mapping to resolve the finding: the foreign policy, the objects that the annotation
-// references, or else the annotation itself. The list is never empty.
+// RequiredMappings lists the items that must all have a mapping to resolve the finding. For a foreign policy or filter, that is the object
+// itself. For an annotation that references objects, it is those objects. For any other annotation, it is the annotation with its current
+// value. The list is never empty.
 func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	if f.Annotation == "" {
 		return []claim.Replaced{{Object: f.ForeignObject}}
@@ -99,10 +100,11 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 }
 
 // replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. It also returns the policies that the
-// caller must attach for it. If an entry already applies to the finding's object through its targets or namespaces, that entry wins, and
-// nothing more must be attached.
+// caller must attach for it. There are none if one of the entries already attaches its policy to the finding's object, through its targets
+// or namespaces.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
-	// An object matches by name. An annotation must also have the confirmed hash of its value, unless the entry waives that check.
+	// An object matches by name. An annotation must also have the hash that the administrator has confirmed for its value, unless the entry
+	// has the special fingerprint Unchecked.
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
@@ -117,7 +119,8 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 		if entryCoversFinding(entry, f, aliases) {
 			return nil, true
 		}
-		// The entry does not name the finding's object, but it may apply to every object that references the replaced item.
+		// The entry does not select the finding's object. But an entry with AppliesWhereReferenced follows the references instead: it applies to
+		// each object that uses the replaced item, such as each Ingress with a certain Middleware.
 		if entry.AppliesWhereReferenced && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}
@@ -128,8 +131,9 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 // needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for findings on Services, and for
 // foreign policies.
 //
-// Suppose that a foreign policy targets a route, and that its replacement were attached wherever the foreign policy points. When somebody
-// deletes the foreign policy after the migration, the route would silently lose the replacement too.
+// For a foreign policy, the reason is that the policy points to the route, and not the other way round. Suppose that its replacement were
+// attached wherever the foreign policy points. When somebody deletes the foreign policy after the migration, the route would silently lose
+// the replacement too.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // entryCoversFinding reports whether an entry attaches its policy to all requests that the finding affects.

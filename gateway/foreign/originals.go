@@ -22,13 +22,13 @@ import (
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is a second valid hash for an Ingress of the default class. The user may have converted a manifest file without
-	// ingressClassName. When that Ingress is applied, the API server adds the default class. This changes hash, although the access rules are
-	// the same, so the hash without a class is accepted too.
+	// hashWithoutClass is a second valid hash, which only an Ingress of the default class has. Suppose that the user has converted a manifest
+	// file without ingressClassName, so that the copy records a hash without a class. In the cluster, the API server has added the default
+	// class to that Ingress. The field hash then differs from the recorded one, although the access rules are the same.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
-	// mayReject is set if the rule may reject clients.
+	// mayReject is set if the rule may reject clients. If such a rule is new, the copies that serve its hosts fail closed.
 	mayReject bool
 }
 
@@ -48,7 +48,8 @@ type accessChecks struct {
 
 // addHashInput makes the hash depend on the text.
 func (c *accessChecks) addHashInput(text string) {
-	// Clip forces append to allocate a new array. The rules of one object start with copies of the same accessChecks, which share an array.
+	// Clip forces append to allocate a new array. The rules of one object start with copies of the same accessChecks, and would otherwise
+	// overwrite each other's additions in the shared array.
 	c.hashInputs = append(slices.Clip(c.hashInputs), text)
 }
 
@@ -67,9 +68,9 @@ func (c *accessChecks) ruleFor(match ...string) accessRule {
 // maxFiltersOfRule limits how many filters are followed for one rule. A chain that exceeds the limit is assumed to restrict access.
 const maxFiltersOfRule = 256
 
-// addFilters adds the given Traefik middlewares or Kong plugins to checks, if they restrict access. It also follows the members of
-// middleware chains. A filter that cannot be found is assumed to restrict access. The receiver is the index of the old gateway's policies
-// and filters.
+// addFilters adds the given filters, such as Traefik Middlewares or Kong plugins, to checks if they restrict access. A filter that cannot
+// be found is assumed to restrict access. A "chain" is a Middleware that only lists other Middlewares, its members, and those are added in
+// its place. The receiver is the index of the old gateway's policies and filters.
 func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 	queue := slices.Clone(filters) // It grows while the loop runs.
 	for i := 0; i < len(queue); i++ {
@@ -79,7 +80,7 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			checks.addCheck(key.String())
 		}
 		for _, filter := range definitions {
-			// Members are the filters of a chain, and Digest is a hash of the filter's access rules.
+			// Digest is a hash of the filter's access rules. If a chain has too many members to follow, it counts as a check itself.
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
 				checks.addCheck(filter.Digest)
 				continue
@@ -87,14 +88,14 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			for _, member := range filter.Members {
 				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
 			}
-			// A chain needs no check of its own, because its members are in the queue.
+			// Skip a chain, because its members are in the queue, and a filter that has no bearing on access.
 			if isChain := len(filter.Members) > 0; isChain || !filter.Restricts {
 				continue
 			}
 			hashInput := filter.Namespace + " " + filter.Digest // The namespace matters, because the filter may reference a Secret there.
 			if filter.AdmitsAll {
-				// The middleware changes the path prefix or the scheme. That affects what clients can reach, so it belongs in the hash. But it rejects
-				// no client, so it is not a check.
+				// Restricts and AdmitsAll are both set for a middleware that changes the path prefix or the scheme. That affects what clients can
+				// reach, so it belongs in the hash. But it rejects no client, so it is not a check.
 				checks.addHashInput(hashInput)
 			} else {
 				checks.addCheck(hashInput)
@@ -115,7 +116,7 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
 			}
-			// Exposure says where the route is served, such as its entry points.
+			// Exposure says where the route is served, such as on which Traefik entry points. That decides who can reach it.
 			rule := checks.ruleFor(withoutWhitespace(router.Match), router.Exposure)
 			rule.hosts = hostsInMatch(router.Match)
 			rules = append(rules, rule)
@@ -198,8 +199,8 @@ func definesRouting(kind string) bool {
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
-		// For a policy or filter, currentHashes returns a hash of the object and one for each member of its chain. For an original, such as an
-		// Ingress, use the hashes of its access rules instead.
+		// A policy or filter is identified by currentHashes: a hash of the object, and one for each member if it is a chain. An object that
+		// defines routing, such as an Ingress, is identified by the hashes of its access rules instead.
 		hashes := o.currentHashes(key)
 		if definesRouting(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))
@@ -299,7 +300,8 @@ func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []a
 	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations())
 	// OutlineOf returns the parents, hostnames and rules of a route, in a form that is the same for HTTPRoutes, TCPRoutes and so on.
 	outline := snapshot.OutlineOf(route)
-	// Each parent and each hostname gets a rule of its own, without checks. So adding one leaves the existing hashes unchanged.
+	// The parents and hostnames are hashed too, but each as a separate entry without checks. If they were part of every rule's hash, adding
+	// one hostname would change all hashes.
 	for _, parentOrHostname := range slices.Concat(outline.Parents, outline.Hostnames) {
 		rules = append(rules, accessRule{hash: shortHash(parentOrHostname)})
 	}

@@ -41,8 +41,9 @@ func ReferredKind(annotation string) string {
 	return ""
 }
 
-// referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order. A finding is an access
-// control annotation of another gateway product, and f.Target is the object that has it.
+// referencedObjects returns the objects that an annotation references in its comma-separated value, in the same order. f describes the
+// annotation, and f.Target is the object that has it. For example, "konghq.com/plugins: auth" on an Ingress in the namespace shop
+// references the KongPlugin shop/auth.
 func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)
@@ -69,8 +70,11 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
-// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin in the namespace (local), or else the
-// KongClusterPlugin of the same name. A deleted plugin still counts if it is "mapped", which means that headgate.yaml lists it as replaced.
+// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin in the namespace (local) if it exists,
+// and otherwise the KongClusterPlugin of the same name. If neither exists, it returns local.
+//
+// A plugin also counts as existing if it is "mapped": headgate.yaml lists it as replaced by an EdgePolicy. Users may delete such a plugin
+// after the migration, and the reference must keep its meaning.
 func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
 	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
@@ -92,7 +96,8 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	name = normalizeForTraefik(name)
 	existing := m.Objects.byTraefikName[kindAndTraefikName{kind, name}]
 	objects := appendUnique(nil, existing...) // a copy without duplicates
-	// m.Entries are the policies in headgate.yaml. An object that an entry replaces may have been deleted since.
+	// Add the objects that headgate.yaml lists as replaced by an EdgePolicy, because they may have been deleted since. m.Entries holds the
+	// entries of the list "policies" in that file.
 	for _, entry := range m.Entries {
 		for _, r := range entry.Replaces {
 			if r.Object.Kind == kind && r.Object.Namespace != "" && traefikName(r.Object.Key) == name {

@@ -54,15 +54,16 @@ func Checks(route *model.Route) (checks []Check) {
 		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
 			continue
 		}
-		// One filter can combine the settings of several policies. Its origins name these policies, and each gives one check.
-		// filterKind.Policy.Name is the EdgePolicy block that configures this kind of filter, or "" if there is no such block.
+		// One filter can combine the settings of several EdgePolicies. Its origins name these policies, and each gives one check.
+		// filterKind.Policy.Name is the block of an EdgePolicy that configures this kind of filter, such as "authenticate". It is "" for a kind
+		// that only annotations or route rules can configure.
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{
 				Name: cmp.Or(filterKind.Policy.Name, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
-		// A filter that no policy can configure comes from the annotations or rules of the route's own object.
+		// Such a kind has no origins, so its check is attributed to the Ingress or route itself.
 		if len(origins) == 0 && filterKind.Policy.Name == "" {
 			checks = append(checks, Check{Name: filterKind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
@@ -113,7 +114,7 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
 				Path: strings.TrimSpace(hostAndPath + " " + conditions),
 			}
-			if p.Closed != "" {
+			if p.Closed != "" { // List what the route's policies ask for, even if they are not in effect.
 				p.Checks = declaredChecks(built.Policies, route.Policies, checksByPolicy)
 			}
 			key := pathKey{p.Kind, p.Object, p.String()}

@@ -28,14 +28,16 @@ type member struct {
 	//   - reachable: the member has contacted this host, so a failed push can be retried immediately.
 	recordsMissed, pullNeeded, reachable chan struct{}
 
-	origin           string    // the ID under which the member's proxy counts quotas
+	origin           string    // the ID with which the member's proxy tags its quota counts; "" until the first pull
 	lastRecordsAt    time.Time // when the member last sent records
 	pushErr, pullErr error
 }
 
-// startMember starts the goroutines for a new member. Both hosts may have missed records, so both begin with a full pull.
+// startMember starts the goroutines for a new member. Both hosts may have missed records, so this host pulls at once, and tells the member
+// to pull too.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
-	const maxMessagesPerSecond = time.Second / shortestRound // a round is the interval between two messages to the same member
+	// A round is the interval between two messages to the same member, and lasts at least shortestRound.
+	const maxMessagesPerSecond = time.Second / shortestRound
 	m := &member{
 		name: name, outbox: make(chan []byte, maxMessagesPerSecond),
 		recordsMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
@@ -108,7 +110,8 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			cursor = next // "" after the last page
 		} else if errors.Is(err, gossip.ErrOlderRelease) { // the member's release does not support this request
 			cursor = ""
-			wakeEarly = m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
+			// The backoff may end early. After its upgrade, the member sends a Missed notice, which signals pullNeeded.
+			wakeEarly = m.pullNeeded
 		}
 		pause := cmp.Or(backoff, r.roundInterval())
 		if !retry.SleepOrWake(ctx, pause, wakeEarly) {
@@ -117,9 +120,11 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 	}
 }
 
-// pullPage copies one page of the member's records to the local proxy. The member also holds the quota counts of other hosts, each tagged
-// with that host's origin. The request skips the origins of the other reachable members, because this host pulls their counts directly. The
-// counts of a host that has left the group are never skipped, so every member supplies them.
+// pullPage copies one page of the member's records to the local proxy.
+//
+// The member also holds the quota counts of third hosts, each tagged with that host's origin. This host pulls from those hosts directly, so
+// it asks the member to skip their origins. It does not skip a host that is unreachable or has left the group, because only the members can
+// still supply its counts.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()

@@ -19,11 +19,12 @@ import (
 )
 
 const (
-	// idleInterval is how often an idle proxy is polled for records. A proxy is idle if it has had no records recently, and no group-wide
-	// limit can be configured. Otherwise it is polled once per round.
-	idleInterval = 2 * time.Second
-	// A round is the time between two messages to the same host. It lasts roundPerHost for each other host, but at least shortestRound. So a
+	// A "round" is the time between two messages to the same host. It lasts roundPerHost for each other host, but at least shortestRound. So a
 	// host sends and receives at most 33 messages a second, whatever the size of the group.
+	//
+	// The local proxy is normally polled for records once per round. It is polled only once per idleInterval if it has had no records
+	// recently, and the configuration cannot have any group-wide limit.
+	idleInterval  = 2 * time.Second
 	shortestRound = 200 * time.Millisecond
 	roundPerHost  = 30 * time.Millisecond
 	// activeFor is how long a host counts as active after its last record.
@@ -35,13 +36,13 @@ const (
 type Proxy interface {
 	// TakeRecords removes and returns the records that are queued for other hosts.
 	TakeRecords(ctx context.Context) (records []byte, dropped uint64, err error)
-	// PutRecords applies another host's records. hosts is the number of hosts that currently share their counts.
+	// PutRecords applies another host's records. hosts is the number of hosts, including this one, that currently share the rate limits.
 	PutRecords(ctx context.Context, records []byte, hosts int) error
 	// ListRecords returns one page of quota counts and ticket keys. cursor is "" for the first page, and next is the cursor of the following
 	// page.
 	//
-	// Each quota count is tagged with an "origin", the ID of the proxy that has counted it. Counts whose origin is in skip are left out. The
-	// result origin is the ID of this proxy.
+	// A proxy also holds the quota counts of other hosts. So each count is tagged with an "origin", the ID of the proxy that has counted it.
+	// Counts whose origin is in skip are left out. The result origin is the ID of the local proxy.
 	ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error)
 }
 
@@ -68,9 +69,9 @@ type Statistics struct {
 
 // Replicator sends and receives records for the local host. It is safe for concurrent use.
 //
-// For each other host, it keeps a member struct with two goroutines. One sends the messages in the member's outbox, and the other pulls the
-// member's records. The Replicator wakes these goroutines through the following channels of the member, with wakeup.Send, which never
-// blocks.
+// For each other host, it keeps a member struct with two goroutines. One sends the messages in the member's outbox. The other "pulls": it
+// fetches all quota counts and ticket keys of the member. A member has three channels that wake these goroutines, and wakeup.Send signals
+// such a channel without blocking:
 //   - recordsMissed: the member has missed records of this host, and must be told so.
 //   - pullNeeded: this host has missed records of the member, and must fetch them.
 //   - reachable: the member has contacted this host, so a failed send can be retried immediately.
@@ -182,12 +183,12 @@ func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup
 
 // enqueue queues the records of the local proxy for sending. dropped is the number of records that the proxy itself has had to drop.
 //
-// A proxy that has restarted has lost its state, so this host then pulls from all members. If quota counts may have been dropped, all
-// members are told to pull from this host.
+// It also repairs two kinds of loss. If the local proxy has restarted (kindProxyStart), it has lost its state, so this host pulls from all
+// members. If quota counts may have been dropped, the members will never get them in a message, so they are told to pull from this host.
 func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64) {
 	now := time.Now()
 	proxyStarted := false
-	quotasLost := dropped > 0 // the kinds of the records that the proxy has dropped are unknown
+	quotasLost := dropped > 0 // The proxy does not say which records it has dropped, so they may include quota counts.
 	for _, rec := range records {
 		if rec.kind == kindProxyStart {
 			proxyStarted = true
@@ -227,7 +228,8 @@ func (r *Replicator) broadcast(message []byte, dropped int) {
 	}
 }
 
-// request is the header of a message to another host. The message either delivers records in its body, or sets List to fetch a page.
+// request is the header (group.Message.Head) of a message to another host. The message either delivers records in its body, or sets List to
+// pull one page of the receiver's records.
 type request struct {
 	From string `json:"from"`
 	// Missed tells the receiver that it has missed records of the sender, and should pull.
@@ -259,8 +261,8 @@ func (r *Replicator) Handler() http.Handler {
 	})
 }
 
-// noteMessageFrom records that a host has sent a message. It returns that member, and the number of hosts that have recently sent
-// records, including this host.
+// noteMessageFrom records that a host has sent a message, and returns that member. activeHosts is 1 for this host, plus the number of
+// members that have recently sent records.
 func (r *Replicator) noteMessageFrom(host string, records []byte) (sender *member, activeHosts int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -287,12 +289,13 @@ func (r *Replicator) noteMessageFrom(host string, records []byte) (sender *membe
 func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
 	sender, activeHosts := r.noteMessageFrom(req.From, records)
 	if req.Missed {
-		// Such a notice often marks the end of a network outage, so this host's own failed messages can now be retried too.
+		// A host sends Missed when it gets through again after a failure, which often marks the end of a network outage. So this host's own
+		// failed messages can be retried at once too.
 		wakeup.Send(sender.reachable)
 	}
 	var err error
 	if len(records) > 0 {
-		// At least two hosts share the counts: this host and the sender.
+		// At least two hosts share the rate limits: this host and the sender. activeHosts is lower if the sender is not a known member yet.
 		err = r.cfg.Proxy.PutRecords(ctx, records, max(2, activeHosts))
 	}
 	if err != nil || req.Missed {

@@ -10,14 +10,15 @@ import (
 	"headgate/migrate/report"
 )
 
-// Each converted route and rule records in From the input fields that it was made from. Findings are attached to input fields too.
-// This file connects the two: a rule is "closed", and rejects all requests, if one of its fields has a finding of level Closed.
+// This file decides which converted rules are "closed", so that they reject all requests, and gives each input route its overall result
+// (its verdict) in the migration report. A Conversion converts the objects of one product, which is the old gateway, such as Traefik.
 //
-// For example, an Ingress has an authentication annotation that no converter understands. The annotation gets a Closed finding,
-// the rules made from it are closed, and the report shows that as the verdict (the overall result) of the Ingress.
-// A finding of level Alike ("behaves alike") is only a note.
+// Both decisions follow from findings, which are messages that are attached to input fields. A finding has a level: Closed if the field may
+// restrict access and was not converted, Different for a change of behavior, and Alike for a mere note. Each converted route and rule lists
+// in From the input fields that it was made from. A rule is closed if one of those fields has a Closed finding.
 //
-// A Conversion converts the objects of one product, which is the old gateway, such as Traefik or Kong.
+// For example, an Ingress has an authentication annotation that no converter understands. The annotation gets a Closed finding, the rules
+// made from it are closed, and the verdict of the Ingress says so.
 
 // wholeObjectPath is the field to which a finding about an object as a whole is attached.
 const wholeObjectPath = "metadata.name"
@@ -26,14 +27,14 @@ const wholeObjectPath = "metadata.name"
 // annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// Choose the input field to which the findings below are attached. rule.From[0] is the original rule in the input. If the original rule
-		// is part of the route's source object, a finding on its backendRefs closes only this rule. Otherwise, attach the findings to the source
-		// object as a whole, which closes all its rules.
+		// The findings below should close only this rule. They do so if they are attached to the backendRefs of the original rule, rule.From[0].
+		// That is only done if the original rule is part of r.Source. Otherwise they are attached to r.Source as a whole, which closes all its
+		// rules.
 		findingField := r.Source.Get(wholeObjectPath)
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			findingField = rule.From[0].Key("backendRefs")
 		}
-		// Extensions are the rule's product-specific filters. A filter that no converter has read is missing from convertedPaths.
+		// Extensions are the rule's product-specific filters. A filter is in convertedPaths only if a converter has read it.
 		for _, e := range rule.Extensions {
 			if !r.Source.convertedPaths[e.Field.path] {
 				e.Field.FailClosed("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)
@@ -110,9 +111,10 @@ func (c *Conversion) assignVerdicts() {
 		// Every route depends on the installation-wide settings that could not be converted.
 		r.From = slices.Concat(r.From, c.affectsAllRoutes)
 		c.checkRules(r)
-		// An in-place migration serves the original objects where it can, and warns later about those that it has to copy.
+		// Warn if Helm or a controller manages the object, because its copy will not follow their changes. An in-place migration copies only some
+		// objects, and warns about those later.
 		if c.options.InPlace == nil {
-			warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
+			warnIfManaged(r.Source)
 		}
 		c.owners[r.Source] = c // Record that this product serves the object.
 		routesOf[r.Source] = append(routesOf[r.Source], r)
@@ -156,8 +158,8 @@ func (c *Conversion) usedObjects() map[*Object]bool {
 // reviewInput reports the unused objects and unread fields, and collects the objects that define routes.
 func (c *Conversion) reviewInput(used map[*Object]bool) {
 	for _, o := range c.in.all() {
-		// kind is nil unless the object is one of the product's custom resources. c.owners says which product serves a standard object, such
-		// as an Ingress, an HTTPRoute or a Gateway.
+		// An object belongs to the product in one of two ways. It is one of the product's custom resources, and kind is then not nil. Or it is a
+		// standard object that the product serves (c.owners), such as an Ingress, an HTTPRoute or a Gateway.
 		kind := c.customResourceKindOf(o)
 		isCustom := kind != nil
 		isOwned := c.owners[o] == c
@@ -172,7 +174,7 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 			c.reportUnreadFields(o)
 		}
 		if isCustomRoute || isStandardRoute {
-			c.sources = append(c.sources, o)
+			c.sources = append(c.sources, o) // Each of these objects must get a verdict.
 		}
 	}
 }
@@ -186,8 +188,8 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 		}
 		c.addToVerdict(o, o.findings)
 		v := c.Verdicts[o]
-		// Report the object as not served, with two exceptions. It may contribute to another object's route, or one of its notes may already
-		// explain why it has no route.
+		// No route was made from the object, so report it as not served. There are two exceptions: the object contributes to the route of another
+		// object, or it has only notes, which are taken to explain why it has no route.
 		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
 		if !used[o] && !hasOnlyNotes {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
@@ -214,7 +216,8 @@ func isSourceOfAnyRule(field Field, routes []*Route) bool {
 // Suppose that an Ingress with two hosts becomes two routes. A finding on one of its paths closes only the rule that was made from that
 // path, in whichever route it is. A finding on a field from which no rule was made closes both routes completely.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
-	// First collect the findings that apply to the whole route.
+	// First collect the findings that apply to the whole route: those on its own fields, those on fields of its source from which no rule was
+	// made, and those on its Gateways.
 	findings := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
 		if !isSourceOfAnyRule(f.field, siblings) {
@@ -240,8 +243,8 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	v.Hosts = slices.Compact(hosts)
 }
 
-// addToVerdict lists findings under a source object in the report, which updates its verdict.
-// A run is the state that the Conversions of all products share.
+// addToVerdict lists findings under a source object in the report, which updates its verdict. The receiver is the state that all
+// Conversions share and embed, so the calls of c.addToVerdict above end up here.
 func (r *run) addToVerdict(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}
@@ -254,9 +257,9 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 	r.Verdicts[source].AddFindings(shown...)
 }
 
-// toReport converts a finding for the report, which lists it under the object listedUnder. The Subject is only the field's path if the
-// field belongs to that object. Otherwise the Subject also names the field's object. withCause adds the ID by which the user can accept the
-// finding with --accept.
+// toReport converts a finding for the report, which lists it under the object listedUnder. The Subject says where the finding is. For a
+// field of listedUnder, that is just the path, such as "spec.tls". For a field of another object, it also names that object. withCause adds
+// the ID by which the user can accept the finding with --accept.
 func (f *finding) toReport(listedUnder *Object) report.Finding {
 	at := f.field
 	if at.path == wholeObjectPath {

@@ -19,8 +19,8 @@ type settingRequest struct {
 	values []string
 }
 
-// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an
-// earlier request, that field gets a warning in the migration report (Field.Differs).
+// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. applySettings writes it later. If the value is
+// invalid or contradicts an earlier request, that field gets a warning in the migration report (Field.Differs).
 func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 	first := c.settings[key]
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
@@ -32,14 +32,14 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 		merged := slices.Concat(first.values, values)
 		slices.Sort(merged)
 		first.values = slices.Compact(merged)
-		c.pendingSettings = append(c.pendingSettings, first)
+		c.pendingSettings = append(c.pendingSettings, first) // The shorter list may have been written already, so write it again.
 	case !slices.Equal(first.values, values):
 		from.Differs("%s of headgate.yaml holds for all Gateways, and has the value of %s", key, first.from.origin())
 	}
 }
 
 // applySettings writes the requested settings into headgate.yaml. Some keys are valid only after other keys have been set. So the loop
-// tries the rejected requests again, until a pass accepts none of them.
+// keeps trying the rejected requests, and ends when a whole pass has written none of them.
 func (c *Conversion) applySettings() {
 	for previousCount := 0; previousCount != len(c.pendingSettings); {
 		previousCount = len(c.pendingSettings)
@@ -103,8 +103,8 @@ type Secret struct {
 	Keys map[string][]Value // the lines of each entry, by key
 }
 
-// RequestSecret requests a new Secret, and returns its name. The name always gets the suffix "-headgate". The migration does not list the
-// existing Secrets, so it cannot tell whether the plain name is free.
+// RequestSecret requests a new Secret, and returns its name. The name always gets the suffix "-headgate" (copySuffix). The migration reads
+// Secrets only by name and never lists them, so it cannot rely on the plain name being free.
 func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {
@@ -119,8 +119,9 @@ func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[
 	return name
 }
 
-// ReadableSecret returns the name of a Secret that headgate can read. That is the Secret itself if the input shows that its type is
-// Opaque or TLS. Otherwise it requests a copy with the given keys.
+// ReadableSecret returns the name of a Secret that headgate can read, because the daemon only reads Secrets of certain types, such as
+// Opaque and TLS. If the input shows that the given Secret has such a type, that is its own name. Otherwise ReadableSecret requests a copy
+// with the given keys, and returns the name of the copy.
 func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...string) string {
 	if o := c.in.Secret(secret); o != nil && IsReadable(o) {
 		return secret.Name

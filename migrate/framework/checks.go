@@ -20,27 +20,29 @@ const (
 )
 
 // Check is gateway-wide access control in the old gateway: a SecurityPolicy on a Gateway, a middleware on an entry point, or a global
-// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also
-// protects routes that are added later. A "closed" rule or Gateway rejects all requests.
+// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also protects
+// routes that are added later. A "closed" rule or Gateway rejects all requests.
 //
-// For example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy
-// with the login and "except: [{host: docs.example}]", and the route of shop.example no longer references the login itself.
+// A Gateway's policy applies to all its routes, but some rules may have opted out of the check. Their hosts must then be exempt. For
+// example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy with the
+// login and "except: [{host: docs.example}]", and the route of shop.example does not reference the login itself.
 type Check struct {
 	// From is the old gateway's object or setting.
 	From Field
-	// Policy is nil if no EdgePolicy can express the check. The Gateway then refuses the hosts that have no route yet.
+	// Policy is nil if no EdgePolicy can express the check. The Gateway then refuses the hosts that have no route yet, because a route that is
+	// added later would lack the check.
 	Policy *Policy
 	// Ports limits the check to the Gateways that listen on one of them. It is empty for all Gateways of the installation.
 	Ports []int
-	// Rules lists the rules whose own policies or filters include the check. Rules that reference Policy need not be listed.
+	// Rules lists the rules that have the check in some other form than a reference to Policy, for example as a filter.
 	Rules []*Rule
 }
 
 // AddCheck adds a gateway-wide check to the installation, which is one deployment of the old gateway.
 func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
-// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
-// references the check's policy. A check without a policy also applies to the rules that were converted from its input field.
+// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route references
+// the check's policy. For a check without a policy, it is the case if the rule was made from the check's input field.
 func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 	if slices.Contains(c.Rules, rule) {
 		return true
@@ -51,7 +53,8 @@ func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 	return slices.Contains(r.Policies, c.Policy) || slices.Contains(rule.Policies, c.Policy)
 }
 
-// failedToConvert reports whether the check could not be converted.
+// failedToConvert reports whether the check's input field, or one that its policy was made from, has a finding that makes routes fail
+// closed. That is not the same as a nil Policy: the rules may then still enforce the check by other means, such as filters.
 func (c *Check) failedToConvert() bool {
 	if c.From.ClosesRoutes() {
 		return true
@@ -183,18 +186,19 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 	return result
 }
 
-// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
-// its routes, so the hosts of routes that did not have the check must be exempt.
+// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. attached is false if the Gateway cannot
+// have the policy. The routes then keep their own references to it.
 func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsToExempt(check)
-	if why := g.whyCannotAttach(exempt); why != "" { // The routes then keep their own references to the policy.
+	if why := g.whyCannotAttach(exempt); why != "" {
 		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
 	}
 	policy := check.Policy
 	if len(exempt) > 0 {
-		// The routes on the exempt hosts may still need the original policy, so create a second one with the exceptions.
+		// On an exempt host, the rules that do have the check keep referencing the original policy. So leave that policy unchanged, and give the
+		// Gateway a second one with the exceptions.
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
 		policy.exemptsHosts = true
 		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
@@ -205,9 +209,10 @@ func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, att
 	return exempt, true
 }
 
-// whyCannotAttach says why the Gateway cannot have a check that exempts these hosts, or returns "".
+// whyCannotAttach says why the Gateway cannot have a policy that exempts these hosts, or returns "".
 func (g *Gateway) whyCannotAttach(exempt []string) string {
 	for _, r := range g.routes {
+		// A policy can only check HTTP requests. On the Gateway, it would make the TCP, UDP and TLS routes fail closed.
 		if !r.IsHTTP() && slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed }) {
 			return fmt.Sprintf("a check on a Gateway refuses all connections to its %s", r.Kind)
 		}
@@ -223,9 +228,9 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 
 // hostsToExempt returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
-	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. If the check is an IP allow-list,
-	// the redirect needs no exemption, because the HTTPS route would reject the same clients anyway. If the check is a login, the redirect
-	// must be exempt. Otherwise clients would be asked for their password over plain HTTP.
+	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. Whether it needs an exemption
+	// depends on the check. With an IP allow-list, it needs none, because the HTTPS route would reject the same clients anyway. With a login,
+	// it must be exempt, or clients would be asked for their password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
@@ -289,7 +294,8 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, (*Rule).reachesBackend)
 	})
-	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
+	// If the check failed to convert, its rules are closed. If that leaves no rule that reaches a backend, close the whole Gateway. A closed
+	// Gateway already refuses all hosts, and so needs no policy.
 	if !anyRuleReachesBackend && check.failedToConvert() {
 		g.Closed = true
 	}

@@ -27,7 +27,8 @@ type Conversion struct {
 	servesClassless bool
 	// helmValues caches the values of the product's Helm releases; see Values.
 	helmValues []Field
-	// replacementServices maps the "namespace/name" of a Helm release with a private Service to the Services that replace that Service.
+	// replacementServices is for a Helm release whose own Service is private. It maps the release's "namespace/name" to the hand-written
+	// Services that expose its proxy instead.
 	replacementServices map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	affectsAllRoutes []Field
@@ -37,7 +38,8 @@ type Conversion struct {
 	exposureByProxy map[*Object]Exposure
 }
 
-// Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
+// Objects returns the input objects of a kind, sorted by namespace and name. If the kind is one of the product's custom resources, objects
+// of a kind with the same name in another API group are left out.
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
 		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
@@ -141,15 +143,17 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if isACMESolver(ingress) {
 		return false
 	}
+	// If the input has the IngressClass, its controller decides. Otherwise ownsClass is only a guess from the class name.
 	ownsClass, classInInput := c.ownsClass("IngressClass", class)
 	if classInInput {
 		return ownsClass
 	}
-	// Without the IngressClass, guess from the annotations and the class name.
+	// Without the IngressClass, the product's annotations are the best evidence.
 	if c.hasProductAnnotation(ingress) {
 		return true
 	}
-	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx", so that name alone is no evidence.
+	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx". So such a name only counts if the product is installed,
+	// and the Ingress has no annotations of ingress-nginx.
 	classIsAmbiguous := strings.Contains(class, "nginx")
 	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	switch {
@@ -213,17 +217,18 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	// Reduce a URL or a path to the chart's name.
 	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
 	chart, _, _ := strings.Cut(fileName, ".tgz")
-	// A parent chart includes the product's chart as a subchart, and has that chart's values under subchartKey.
-	// An unrelated chart may have the same name, so the release must also mention the product's chart somewhere.
+	// The release installs the product if its chart is one of the product's charts, or a parent chart of one. A parent chart includes the
+	// product's chart as a subchart, and has that chart's values under subchartKey. Its name may be as generic as "ingress", so the release
+	// must also mention the product's chart somewhere.
 	release := externalValues.object
 	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
 	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
 	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
 		return
 	}
-	// Values in other files or ConfigMaps cannot be read, so all routes fail closed if those values may restrict access. There are two
-	// exceptions. In a live cluster, the objects that the chart has generated show the effect of the values. And a product without annotations
-	// is configured only through custom resources, so its chart merely installs the controller.
+	// Values in other files or ConfigMaps cannot be read, and may restrict access, so all routes fail closed. There are two exceptions:
+	//   - In a live cluster, the objects that the chart has generated show the effect of the values.
+	//   - A product without annotations is configured only through custom resources, so its chart merely installs the controller.
 	valuesMayRestrictAccess := len(c.product.Annotations) > 0
 	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
 		c.CloseAll(externalValues,
@@ -245,13 +250,13 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
-	// A release either names its chart in spec.chart, or has a chartRef to another object, whose name is arbitrary.
-	// If that name is not the product's chart, the URL of the referenced OCIRepository tells which chart it is.
+	// A release either names its chart in spec.chart, or has a chartRef to an OCIRepository, whose name is arbitrary. Unless that name already
+	// is the product's chart, the URL of the OCIRepository tells which chart it is.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
 	}
-	// Without that object, a release that is named like the product's chart probably installs it.
+	// If the input lacks the OCIRepository, guess: a release that is named like the product's chart probably installs it.
 	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
 		return release.Name
 	}
@@ -261,7 +266,8 @@ func (c *Conversion) chartOf(release *Object) string {
 // Installs reports whether the input would show an installation of the product. That is the case if the input is a whole cluster, or if it
 // contains a workload or a Helm release of the product.
 func (in *Input) Installs(p Product) bool {
-	// This method must not change the input. For a product without annotations, Values adds no findings, so clear them in this copy of p.
+	// This method must not change the input, but Values can add a finding about values that it cannot read. It does that only for a product
+	// with annotations, so clear them in this copy of p.
 	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
@@ -289,8 +295,9 @@ func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.W
 // ReadsCluster reports whether the input is a live cluster. An object that is missing from the input then really does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
-// OwnNamespace returns headgate's namespace. A converter needs it to reserve paths of a host for certain namespaces (path delegation):
-// only a Gateway in this namespace can enforce that even against Ingresses that are older than the Gateway.
+// OwnNamespace returns headgate's namespace. A converter needs it if the old gateway reserves paths of a host for certain namespaces (path
+// delegation). On a shared address, only a Gateway in headgate's namespace can enforce that. Any other Gateway loses the whole host to an
+// older Ingress.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.

@@ -27,11 +27,11 @@ import (
 const policyGroup = "headgate.io"
 
 // ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally its GatewayClass decides. If the
-// input lacks that class, ownsGateway guesses: the Gateway belongs to the product if the class name suggests no other well-known
-// product, and the input has policies of this product.
+// input lacks that class, ownsGateway guesses from the class name. If the name suggests neither this nor another well-known product, the
+// Gateway belongs to this product if the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
-	// Without the GatewayClass in the input, ownsClass guesses from the class name.
+	// If classInInput is false, owns is the guess from the class name.
 	owns, classInInput := c.ownsClass("GatewayClass", class)
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
@@ -39,10 +39,11 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if owns || classInInput {
 		return owns
 	}
+	// The name does not suggest this product, so any of these words must refer to another one.
 	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
 		return false
 	}
-	// ForeignKind reports whether the daemon knows a kind as a policy of another product.
+	// Look for an object of one of the product's policy kinds. ForeignKind reports whether the daemon knows a kind as such a policy.
 	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 		_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		return isPolicy && len(c.Objects(k.Kind)) > 0
@@ -136,9 +137,10 @@ func (c *Conversion) copyRoute(o *Object) {
 			otherParents = append(otherParents, f)
 		}
 	}
-	// None of the route's parents is a known Gateway of the product. Normally the route is then not the product's. But suppose that the input
-	// files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create. Such a route is copied on the guess
-	// that its parent is the product's. No guess is made for a live cluster, in which a missing Gateway really does not exist.
+	// If none of the route's parents is a known Gateway of the product, the route is normally not the product's. But the input files may lack
+	// the Gateway. For example, only Traefik's Helm chart would create the Gateway "traefik-gateway". The route is then copied if
+	// ownsMissingParent guesses that the Gateway is the product's. No guess is made for a live cluster, in which a missing Gateway really does
+	// not exist.
 	if len(r.Parents) == 0 {
 		mayGuess := !c.in.IsFromCluster && c.owners[o] == nil && r.IsHTTP()
 		if !mayGuess || !c.ownsMissingParent(o, missing) {
@@ -154,8 +156,10 @@ func (c *Conversion) copyRoute(o *Object) {
 			f.Note("the input lacks this Gateway, so the copy leaves it out")
 			continue
 		}
+		// The route has no known parent, and was copied on the guess above. It goes onto a generated Gateway, where its HTTPS listener has no
+		// Secret of its own.
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")} // Generate listeners for the route; HTTPS names no Secret.
+		r.On = []Listener{HTTP(), HTTPS("", "")}
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -195,7 +199,8 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		case name == "filters":
 			rule.copyFilters(part)
 		default:
-			// Decode each key separately, so that an error is reported at that key. Decode needs a whole rule, so wrap the key in one.
+			// Decode each key separately, so that an error is reported at that key. Decoding {"timeouts": ...} into the rule sets only that one
+			// field, and keeps the others.
 			ruleWithOneKey := Field{object: f.object, path: part.path, value: Map{name: part.value}}
 			ruleWithOneKey.Decode(&rule.HTTPRouteRule)
 		}
@@ -307,8 +312,9 @@ func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, c
 	return isSelector && target.Selects(candidate.Labels)
 }
 
-// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted.
-// A policy on a ListenerSet counts for the whole Gateway, which fails closed if the policy restricts access.
+// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted. A
+// policy on a ListenerSet is not supported. It is returned as a policy on the whole Gateway, and gets a finding that makes it fail closed
+// if it restricts access.
 func (c *Conversion) Targets(o *Object) (all []Target) {
 	policy := foreignPolicy(o)
 	if policy == nil {
@@ -339,8 +345,9 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	return all
 }
 
-// closeForOtherPolicies reports the policies that this product's converter does not read. They target the original objects and would
-// not protect the copies, so the copies fail closed if a policy may restrict access.
+// closeForOtherPolicies handles the policies of third products, such as an Istio policy during a migration from Kong. This product's
+// converter does not read them. They target the original objects and would not protect the copies, so the copies fail closed if such a
+// policy may restrict access.
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)
@@ -353,7 +360,7 @@ func (c *Conversion) closeForOtherPolicies() {
 			} else {
 				o.Key("spec").Differs("this policy of %s is not converted", policy.Product)
 			}
-			// Adding the policy to From makes its findings affect the target.
+			// From lists the input fields that a route or Gateway depends on. Adding the policy there makes the finding above apply to the target.
 			if t.Route != nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {

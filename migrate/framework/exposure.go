@@ -29,8 +29,8 @@ const (
 // adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
 var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
-// ExposureOf determines the exposure of the old gateway's proxy from the Services that select it, and from its pod template, pods. It also
-// returns the input field that decided.
+// ExposureOf determines the exposure of the old gateway's proxy, which is the workload that receives its traffic. services are the Services
+// that select the proxy, and pods is its pod template. The second result is the input field that has decided.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
@@ -50,8 +50,9 @@ func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 // isPrivateService applies IsPrivate to a Service object. A Service without a type has the type ClusterIP.
 func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "ClusterIP") }
 
-// ReadExposure returns the Services through which a proxy is reached from outside the cluster. If there are none, it returns all Services
-// of the proxy. proxy is a Deployment or DaemonSet. If the proxy is private, all its routes are made to fail closed.
+// ReadExposure records the exposure of a proxy, which is a Deployment or DaemonSet. If the proxy is private, all converted routes fail
+// closed. It returns the Services through which the proxy is reached from outside the cluster. If there are none, it returns all Services
+// of the proxy.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	services := c.servicesOf(proxy)
 	if exposure, at := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
@@ -67,8 +68,11 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	return external
 }
 
-// ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
-// It returns Services only if the chart's own Service is private, and others in the input expose the proxy instead.
+// ChartExposure is like ReadExposure, but for a proxy that the input only describes by the values of a Helm chart. values.object is the
+// Helm release, and service is the section of the values that describes the proxy's Service.
+//
+// Some users make the chart's own Service private, and expose the proxy with Services that they write by hand. ChartExposure returns those
+// "replacement" Services. In all other cases it returns nil.
 func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
@@ -92,12 +96,13 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	return services
 }
 
-// FindReplacementServices handles a chart whose own Service is private. It returns the public Services in the input that select the chart's
-// proxy, and records them so that their source ranges are converted.
+// FindReplacementServices is for a chart whose own Service is private. It returns the public Services in the input that select the chart's
+// proxy. It also records them, so that their loadBalancerSourceRanges are converted.
 func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
-	// The chart is not rendered, so the labels of the proxy's pods are unknown. labels lists the possible values of each label.
+	// The chart is not rendered, so the labels of the proxy's pods must be guessed. labels lists the possible values of each label. A Service
+	// selects the proxy if its selector has the name label, and asks only for these values.
 	labels := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
@@ -177,7 +182,8 @@ func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	}
 }
 
-// closePrivate records that a proxy is private, and makes all its converted routes reject all requests.
+// closePrivate records that a proxy is private, and makes all converted routes of the product reject all requests. The report shows the
+// reason at the field at.
 func (c *Conversion) closePrivate(proxy *Object, at Field) {
 	c.exposureByProxy[proxy] = Private
 	c.CloseAll(at, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
@@ -198,8 +204,9 @@ func HasHostPorts(f Field) bool {
 // unnamedField is the key that listensOnNode gets for a field without a name: the field at which the search starts, or an item of a list.
 const unnamedField = ""
 
-// listensOnNode searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports.
-// key is the name of the field f, or unnamedField.
+// listensOnNode reports whether the proxy accepts clients directly on its node's address, so that it can be public without a Service. It
+// searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f, or
+// unnamedField.
 func listensOnNode(f Field, key string) bool {
 	isAdminName := func(name string) bool { return adminService.MatchString("-" + name) } // the pattern matches suffixes, as in "-metrics"
 	isAdminPort := f.Key("containerPort").Exists() && isAdminName(f.Key("name").peekText())

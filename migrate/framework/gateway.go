@@ -42,10 +42,10 @@ type Gateway struct {
 	listenerSets []*Object
 	// listenersBySet holds the listeners of each ListenerSet.
 	listenersBySet map[*Object][]gatewayv1.Listener
-	layout         gateways.Layout // builds the listeners of a generated Gateway
+	layout         gateways.Layout // collects the listeners of a generated Gateway, and later writes its manifests
 	routes         []*Route        // the routes that are attached to it
 	checks         []gatewayCheck  // the gateway-wide access control that applies to it
-	// warnings holds functions that are called later. Each adds a warning to the report where one of the checks cannot be fully enforced.
+	// warnings holds one function for each check that cannot be fully enforced. It is called later, and adds a warning to the report.
 	warnings []func()
 	// addresses are the addresses that the user has chosen with --gateway-address.
 	addresses []netip.Addr
@@ -56,7 +56,8 @@ type Gateway struct {
 // isGenerated reports whether the Gateway is new, as opposed to a copy of an input Gateway.
 func (g *Gateway) isGenerated() bool { return g.Source == nil }
 
-// Gateway returns the generated Gateway with the given label; "" is the main one. It appears in the output only if it gets a route.
+// Gateway returns the generated Gateway with the given label, and creates it on first use. The label "" selects the main Gateway, and a
+// label such as "internal" selects a further one. A Gateway appears in the output only if it gets a route.
 func (c *Conversion) Gateway(label string) *Gateway { return c.ensureGateway(label) }
 
 // ensureGateway creates the Gateway with this label, unless it exists.
@@ -117,11 +118,12 @@ func (c *Conversion) attachRoutes() {
 	for _, g := range c.gateways {
 		g.Name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name})
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
-		renamed[g.Source] = g.Name
+		renamed[g.Source] = g.Name // A generated Gateway has no Source, so it only sets the key nil, which the loop below never reads.
 		for _, set := range g.listenerSets {
 			renamed[set] = c.reserveUnusedName(objectID{set.Group, set.Kind, set.Namespace, set.Name})
 		}
 	}
+	// Point the parentRefs of the copied routes to the copies.
 	for _, r := range c.routes {
 		for i, ref := range r.Parents {
 			if o := c.Find(parentRefKind(ref), r.parentRefNamespace(ref), string(ref.Name)); o != nil {
@@ -135,7 +137,7 @@ func (c *Conversion) attachRoutes() {
 
 // reserveUnusedName returns the wanted name, or a variant of it, that no object of the input or the output has.
 func (c *Conversion) reserveUnusedName(wanted objectID) string {
-	name, _ := c.reserveName(wanted, nil) // Without content, the name is never shared with an equal object.
+	name, _ := c.reserveName(wanted, nil) // The second argument could let equal objects share a name. nil always reserves a new one.
 	return name
 }
 
@@ -164,10 +166,11 @@ func (c *Conversion) generateListeners() {
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.isGenerated() && len(g.routes) == 0 })
 }
 
-// forgetListeners undoes generateListeners. An in-place migration needs that, because the routes that stay in place need no listeners.
+// forgetListeners undoes generateListeners, so that it can run again for fewer routes. An in-place migration needs that after it has
+// decided which objects are served unchanged, because those need no generated listeners.
 func (c *Conversion) forgetListeners() {
-	// Remove the step of the migration plan that asks for a default certificate. If several products are migrated, the step stays, because
-	// another product may need it.
+	// addDefaultListener may have asked the user to create a default certificate. Remove that step from the migration plan. If several
+	// products are migrated, the step stays, because another product may need it.
 	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == defaultCertificateStepText && len(c.Products) == 1 })
 	for _, g := range c.gateways {
 		g.routes = nil
@@ -178,7 +181,7 @@ func (c *Conversion) forgetListeners() {
 		}
 	}
 	for _, r := range c.routes {
-		// r.Parents and r.Gateways are parallel lists, in which the generated Gateways follow the copied ones.
+		// Detach the route from the generated Gateways. r.Parents and r.Gateways are parallel lists, in which the generated Gateways come last.
 		if first := slices.IndexFunc(r.Gateways, (*Gateway).isGenerated); first >= 0 {
 			r.Parents = r.Parents[:first]
 			r.Gateways = r.Gateways[:first]
@@ -238,7 +241,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 				l.Secret, g.secrets[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
-	// The next two cases are for a certificate from ACME. tryEnableACME also turns ACME on, which the second case relies on.
+	// The next two cases are for a certificate from ACME. The condition of the first case has a side effect: it turns ACME on. That case
+	// applies if this fails, and the second case if it succeeds.
 	case l.ACME && host != "" && !c.tryEnableACME():
 		r.Source.Get("metadata.name").
 			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
@@ -254,9 +258,9 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 
 // tryEnableACME writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
 func (c *Conversion) tryEnableACME() bool {
-	// c.settings holds the values that the converter has taken from the old gateway. options.Set writes such a value, unless the user has
-	// overridden the key with --set. It reports whether the key ends up with a valid value. If the old gateway has no email address, pass the
-	// invalid value "missing", so that the call succeeds only if the user has given one.
+	// The address may come from the old gateway (c.settings), or from the user's --set, which wins. options.Set reports whether the key ends
+	// up with a valid value. If the old gateway has no address, pass the invalid value "missing". The call then succeeds only if the user has
+	// given an address.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
@@ -329,7 +333,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		setManifest := add(set.Kind, set.Namespace, c.renamed[set], spec)
 		c.inheritMetadata(setManifest, set)
 	}
-	// Record the first reason, if any, why the Gateway or one of its ListenerSets cannot share the addresses of the edge hosts.
+	// The Gateway needs an address of its own if it, or one of its ListenerSets, cannot be served on the addresses that the edge hosts share.
+	// Record the first reason for that.
 	for _, part := range c.Manifests[gatewayIndex:] {
 		gatewayManifest.WhyOwnAddress = cmp.Or(gatewayManifest.WhyOwnAddress, c.whyOwnAddress(part))
 	}
@@ -350,8 +355,8 @@ func AsksForAddress(annotation string) bool {
 	})
 }
 
-// withholdAddresses removes the address requests and DNS names from a copied Gateway, unless --take-over is given. Until then they
-// belong to the original.
+// withholdAddresses removes the address requests and DNS names from a copied Gateway. The original Gateway is still serving on those
+// addresses, so the copy must not ask for them too. With --take-over, the copy keeps them.
 func (c *Conversion) withholdAddresses(m *Manifest) {
 	spec, _ := m.Body["spec"].(Map)
 	infrastructure, _ := spec["infrastructure"].(Map)

@@ -21,8 +21,9 @@ import (
 //
 // The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
-// serializeGatewaysAndRoutes serializes each Gateway and route, without its policies. If the text is the same before and after the
-// conversion, the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
+// serializeGatewaysAndRoutes serializes each copied Gateway and each route, without its policies. It is called before and after the
+// product's converter runs. If an object's text is the same both times, the converter has added nothing but policies, so the original can
+// be served in place. The keys of the result are *Gateway and *Route.
 func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
@@ -63,13 +64,14 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	}
 	c.spreadCopiesThroughRoutes(copyReasons)
 	for _, g := range candidates {
-		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()] // from --gateway-address NAMESPACE/NAME=ADDRESS
+		// The user chooses the addresses with --gateway-address NAMESPACE/NAME=ADDRESS. They apply whether the Gateway is adopted or copied.
+		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
 		if why := copyReasons[g]; why == "" {
 			c.adoptGateway(g)
 		} else if len(g.routes) == 0 {
 			reportCopied(g.Source, why) // only a note in the report, because no route is affected
 		} else {
-			// Unlike a note, this changes the command's exit code.
+			// requireReview is stronger than a note: it changes the command's exit code.
 			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
 		}
 	}
@@ -108,12 +110,13 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
-	// g.checks is the gateway-wide access control. It does not matter for a Closed Gateway, which rejects all requests anyway.
+	// g.checks is the gateway-wide access control. In place, a check must cover all hosts. That does not matter for a Closed Gateway, which
+	// rejects all requests anyway.
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
-	// The daemon makes a Gateway fail closed if an access policy of the old gateway targets it, unless one of the Gateway's EdgePolicies
-	// replaces that policy. foreignSources lists the objects that the EdgePolicies were made from.
+	// An access policy of the old gateway that targets this Gateway must be replaced by one of the Gateway's EdgePolicies. Otherwise the
+	// daemon would make the Gateway fail closed. foreignSources lists the old gateway's objects that the EdgePolicies were made from.
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
@@ -139,9 +142,12 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		if !r.IsHTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
-		// headgate.yaml can attach a rule's policies in three ways: by the rule's name, to the whole route, or through the rule's ExtensionRef
-		// filters. The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a
-		// rule and so shift the protection to another rule.
+		// headgate.yaml can attach a rule's policies in three ways:
+		//   - to the rule by its name, if it has one;
+		//   - to the whole route, if all rules have the same policies;
+		//   - to the rule's ExtensionRef filters, if the policies are exactly the replacements of those filters.
+		// The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a rule,
+		// and so shift the protection to another rule.
 		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
@@ -205,7 +211,8 @@ func (c *Conversion) adoptGateway(g *Gateway) {
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
-	// attachTo adds entries to headgate.yaml that attach the policies, and declare that they replace the findings.
+	// attachTo adds entries to headgate.yaml that attach the policies. The entries also declare that the policies replace the old gateway's
+	// annotations and policies (findings), so that the daemon does not fail closed because of them.
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
 		if !c.Adoption.Includes(r.Source) {
@@ -243,6 +250,7 @@ func (c *Conversion) adoptRoute(r *Route) {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}
+	// Otherwise attach the policies that all rules share to the route, and the remaining ones to each rule.
 	common := c.policiesForWholeRoute(r)
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
@@ -254,8 +262,8 @@ func (c *Conversion) adoptRoute(r *Route) {
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
 // added later.
 //
-// The result is empty if a rule gets its policies through its filters. That works only if the rule's policies are exactly the replacements
-// of those filters, so none of them may move to the route.
+// The result is empty if some rule gets its policies through its ExtensionRef filters. That only works while the rule's policies are
+// exactly the replacements of those filters. Moving one of them to the route would break that match.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart uses. The migration writes it into the setting annotationsPrefix, in place of the
-// prefix of ingress-nginx. headgate then ignores the annotations of ingress-nginx, as the old gateway did. If such an annotation restricts
-// access, it counts as another product's access control, and its Ingress fails closed.
+// unusedPrefix is an annotation prefix that no chart uses. By default, headgate applies the annotations of ingress-nginx, which the old
+// gateway has ignored. To keep ignoring them, the migration writes this prefix into the setting annotationsPrefix. An ignored annotation
+// that restricts access then counts as another product's access control, and its Ingress fails closed.
 const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
@@ -25,8 +25,8 @@ const unusedPrefix = "ingress.headgate.io"
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
 //
 // When a classPlan is made, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old
-// gateway. The Source of a route is the object from which it was made. An Ingress stays in place if it can do everything that its routes
-// do. Conversion.Adoption collects the resulting settings for headgate.yaml.
+// gateway. The Source of a route is the object from which it was made. These routes are the yardstick: an Ingress stays in place if it can
+// do everything that its routes do. Conversion.Adoption collects the resulting settings for headgate.yaml.
 type classPlan struct {
 	*Conversion
 	installation *Installation
@@ -48,7 +48,7 @@ func (c *Conversion) adoptClasses() {
 			continue
 		}
 		if why := p.whyNotAdopted(); why != "" {
-			// requireReview adds a finding to the migration report, about the input field installation.From that describes the installation.
+			// requireReview adds a finding to the migration report. installation.From is the input field that describes the installation.
 			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
@@ -69,8 +69,8 @@ func (c *Conversion) adoptClasses() {
 	c.setIngressDefaults(plans[0].installation.From, mode)
 }
 
-// reportProtectedCatchAlls reports the protected routes that match every host. The old gateway may let such a route win over an
-// Ingress that is added later, whereas in headgate a specific hostname always wins.
+// reportProtectedCatchAlls reports the routes with access control that match every host, such as a login for /admin. In the old gateway,
+// such a route may also protect an Ingress that is added later. In headgate it does not, because a specific hostname always wins.
 func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
 		isCatchAll := r.IsHTTP() && len(r.Hostnames) == 0
@@ -103,8 +103,9 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 	return p
 }
 
-// mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. That is the one with the
-// shortest label: the label of a secondary Gateway adds its purpose, such as "internal" for an internal load balancer.
+// mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. Generated Gateways are told
+// apart by a label, and the main one has the shortest. The others have a word for their purpose added, such as "internal" for an internal
+// load balancer.
 func mainGatewayOf(installation *Installation) *Gateway {
 	var best *Gateway
 	for _, g := range installation.Gateways {
@@ -138,12 +139,14 @@ func (p *classPlan) whyNotAdopted() string {
 	case p.gateway == nil: // mainGatewayOf has found only Gateways that ask for client certificates.
 		return "all of them ask for client certificates"
 	}
-	// The Gateway's checks are the access control that the old gateway applies to all routes. A Closed Gateway rejects all requests,
-	// so an unconverted check does no harm there.
+	// The Gateway's checks are the access control that the old gateway applies to all routes. In place, the class must apply them, which needs
+	// a policy for each. That does not matter if the Gateway is Closed, because the class then rejects all requests anyway.
 	isUnconverted := func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }
 	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	}
+	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
+	// other gateway, because one of several may be private.
 	usesSharedAddresses := len(p.addresses) == 0
 	isSecondaryGateway := p.gateway.label != ""
 	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
@@ -199,7 +202,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 }
 
 // spreadCopiesThroughHosts adds to copyReasons the Ingresses that share a host with a copy, because headgate serves a host either with
-// Ingresses or with routes. The added Ingresses may share other hosts with further Ingresses, so the loop repeats until nothing changes.
+// Ingresses or with routes, but never with both. The added Ingresses may share other hosts with further Ingresses, so the loop repeats
+// until nothing changes.
 func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 	for {
 		countBefore := len(copyReasons)
@@ -217,8 +221,9 @@ func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 	}
 }
 
-// hostsOfIngress returns the hosts of an Ingress and of its converted routes. They can differ. Suppose that an Ingress without a host
-// won a path of shop.example in the old gateway. The converter has then given it an additional route for that host.
+// hostsOfIngress returns the hosts of an Ingress and of its converted routes. They can differ. Suppose that an Ingress names no host, and
+// that the old gateway preferred it for some path of shop.example. To reproduce that, the converter has given it an additional route for
+// shop.example.
 func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	for _, path := range pathsOf(o) {
 		hosts = append(hosts, path.host)
@@ -251,8 +256,9 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 			}
 		}
 	}
-	// An Ingress that stays in place gets its HTTPS redirect from a setting. A copy instead needs the route that redirects all of port 80. So
-	// if there is any copy, that route is written too, and it takes the catch-all host.
+	// The old gateway may redirect all of port 80 to HTTPS. Ingresses that stay in place get that redirect from a setting, but copies need the
+	// converted redirect route. So that route is only written if there is some copy. It has no hostnames, so it then occupies the catch-all
+	// host.
 	if len(copyByHost) > 0 && len(redirects) > 0 {
 		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
@@ -264,6 +270,7 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
 	}
+	// If the edge hosts also serve real Ingresses of ingress-nginx, they cannot ignore its annotations (see unusedPrefix).
 	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
@@ -312,6 +319,7 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 			standardPort = 443
 		}
 		hasOwnCertificate := l.Secret.Name != "" && l.Secret != p.gateway.DefaultCertificate
+		// The listener's Secret can only be used in place if some Ingress of the host lists it in spec.tls.
 		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
 		switch {
 		case l.Gateway != p.gateway.label:
@@ -325,7 +333,8 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 	return ""
 }
 
-// secretsFor returns the Secrets that the Ingresses of a host name for it. A TLS entry without a Secret gives a key without a name.
+// secretsFor returns the Secrets that the Ingresses of a host list for it in spec.tls. A TLS entry without a secretName is included, as a
+// key with an empty Name.
 func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 	for _, o := range p.ingresses {
 		if !slices.ContainsFunc(pathsOf(o), func(path ingressPath) bool { return path.host == host }) {
@@ -367,7 +376,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 
 // writeClass adds the class to the configuration, and attaches the policies of its Ingresses.
 func (p *classPlan) writeClass() {
-	// Shadow leaves writing the status of the Ingresses to the old controller until --take-over.
+	// With Shadow, headgate serves the Ingresses but does not write their status. The old controller keeps doing that until --take-over.
 	class := config.IngressClass{Name: p.classNames[0], Aliases: p.classNames[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
 		if why := p.copyReasons[o]; why != "" {
@@ -377,7 +386,8 @@ func (p *classPlan) writeClass() {
 		class.WatchIngressWithoutClass = class.WatchIngressWithoutClass || ClassOf(o) == ""
 		p.adoptIngress(o)
 	}
-	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
+	// class.Except must list every Ingress of the class that is not served in place. Besides the copied ones, those are the Ingresses from
+	// which no route was made, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
 		if classIncludes(class, ClassOf(o)) && !p.Adoption.Includes(o) && !isACMESolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
@@ -392,7 +402,8 @@ func (p *classPlan) writeClass() {
 			p.RequestSetting(p.installation.From, "defaultCertificate", secret.String())
 		}
 	}
-	if len(p.addresses) == 0 { // Record that only this class's copies may use the shared addresses too.
+	// If the class uses the shared addresses, only one Gateway may use them too: the one with the copies of this class. Record which it is.
+	if len(p.addresses) == 0 {
 		p.sharedAddressGateway = p.gateway
 	}
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
@@ -416,17 +427,20 @@ func (p *classPlan) adoptIngress(o *Object) {
 		rule := r.Rules[ruleIndex]
 		inherited := p.classPolicies()
 		ingressPolicies := slices.DeleteFunc(r.policiesOf(rule), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
-		// If the converted rule fails closed, the Ingress must do so too.
+		// If the converted rule fails closed, the Ingress must do so too. Each of the old gateway's annotations (findings) gets an entry in
+		// headgate.yaml that declares it replaced. Without that, the daemon would make the Ingress fail closed.
 		p.attachTo(o, attachment{policies: ingressPolicies, closed: rule.closed, findings: p.foreignAnnotations(o)})
 		return
 	}
 }
 
-// foreignAnnotations returns the annotations of the old gateway on an object that the daemon would notice, and cannot enforce.
+// foreignAnnotations returns the old gateway's annotations on an object that the daemon would report as access control that it cannot
+// enforce.
 func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 	values := map[string]string{}
 	for _, name := range o.Annotations("") {
-		// The conversion has reviewed only the annotations of its own product. Those of others stay unmapped, and fail closed.
+		// This conversion has reviewed only the annotations of its own product, so only those may be declared replaced. The annotations of other
+		// products still make the Ingress fail closed.
 		if hasAnyPrefix(name, c.product.Annotations) {
 			values[name] = o.Annotation(name).peekText()
 		}

@@ -11,9 +11,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// In an in-place migration, headgate serves the old gateway's objects unchanged, so they cannot reference an EdgePolicy themselves.
-// This file writes entries for the "policies" list of headgate.yaml instead. An entry attaches a policy, and names the old gateway's
-// ("foreign") objects that it replaces, such as a Traefik Middleware. Foreign access control without such a mapping fails closed.
+// In an in-place migration, headgate serves the old gateway's objects unchanged, so they cannot reference an EdgePolicy themselves. This
+// file writes entries for the "policies" list of headgate.yaml instead. An entry attaches a policy, and names the old gateway's ("foreign")
+// objects that the policy replaces, such as a Traefik Middleware. Those objects are then "mapped". The daemon makes a route fail closed if
+// it has foreign access control that is not mapped.
 //
 // For example, this entry applies the EdgePolicy shop/office to one Ingress, in place of the Middleware shop/vpn:
 //
@@ -28,7 +29,7 @@ type attachment struct {
 	section  string
 	policies []*Policy
 	closed   bool // its access control could not be converted, so it must reject all requests
-	// findings are the foreign annotations, filters and policies that apply to the object. Each needs an entry that replaces it.
+	// findings are the foreign annotations, filters and policies that apply to the object. Each of them must be mapped.
 	findings []foreign.Finding
 }
 
@@ -47,8 +48,9 @@ func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
 
-// matchesFilterPolicies reports whether a.policies are exactly the policies that RecordEquivalent has recorded for the foreign filters that
-// the object references. It returns false if a filter has no recorded equivalent, or if the object must fail closed.
+// matchesFilterPolicies reports whether the object needs exactly the policies that replace its foreign filters, in the same order. For
+// example, that is so if an Ingress references the Middleware shop/vpn, RecordEquivalent has recorded the policy shop/office for it, and
+// a.policies is just shop/office. It returns false if a filter has no recorded equivalent, or if the object must fail closed.
 func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
@@ -80,7 +82,7 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 			c.addEntry(c.entryFor(p, o, targetList(o, a.section)))
 		}
 	case c.matchesFilterPolicies(a):
-		// Each filter has fixed equivalents, so one mapping serves all objects that reference it.
+		// The policies follow from the filters alone. So map each filter once, for all objects that reference it, instead of naming this object.
 		for _, f := range a.findings {
 			for _, needed := range c.mapper().RequiredMappings(&f) {
 				c.mapEverywhere(o, needed.Object)
@@ -91,9 +93,9 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 }
 
-// markEntryPointsReviewed marks as reviewed the annotations that select a Traefik entry point with an unusual name. It returns the
-// remaining findings. Such an entry point may be a private port, so the daemon would otherwise block the Ingress. The converter has already
-// checked the port.
+// markEntryPointsReviewed marks as reviewed the annotations that select a Traefik entry point with an unusual name, and returns the
+// remaining findings. The daemon sees only the name, so it would assume a private port, and block the Ingress. The converter knows the
+// entry point's real port, and has already checked it.
 func (c *Conversion) markEntryPointsReviewed(o *Object, findings []foreign.Finding) (others []foreign.Finding) {
 	const wholeObject = ""
 	for _, f := range findings {
@@ -107,7 +109,8 @@ func (c *Conversion) markEntryPointsReviewed(o *Object, findings []foreign.Findi
 	return others
 }
 
-// attachIndividually attaches each policy to this object alone, and marks the foreign objects that needed no policy as reviewed.
+// attachIndividually attaches each policy to this object alone. Foreign objects and annotations that none of these policies replaces are
+// marked as reviewed, because the converter has found that they need no policy.
 func (c *Conversion) attachIndividually(o *Object, a attachment) {
 	var mapped []config.Replaced
 	for _, p := range a.policies {
@@ -142,13 +145,13 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 }
 
 // classPolicies returns the policies for all Ingresses of a class. A classPlan covers the Ingresses of one installation of the old gateway,
-// which become one Ingress class in headgate.yaml. The converter has collected the installation's global access checks on a generated
-// Gateway, p.gateway. In an in-place migration, the Ingress class gets these checks instead.
+// which become one Ingress class in headgate.yaml. The installation's gateway-wide access checks have been attached to a generated Gateway,
+// p.gateway. In an in-place migration, the Ingress class needs these checks too.
 //
-// On the Gateway, a check may have been replaced by a variant that exempts certain hosts: hosts that only redirect to HTTPS, and hosts that
-// must skip the check. The class needs neither exemption. An Ingress redirects to HTTPS before its checks run, and an Ingress that must
-// skip a check is converted to an HTTPRoute instead of being served in place. So classPolicies drops the variants, and adds the original
-// checks.
+// The Gateway may have only a variant of a check's policy, which exempts some hosts (exemptsHosts). The class gets the original policy
+// instead, because it needs no exemptions. A host is exempt for one of two reasons:
+//   - Its redirect to HTTPS lacks the check. But an Ingress redirects to HTTPS before its checks run.
+//   - One of its rules must skip the check. But such an Ingress is converted to an HTTPRoute, and is not served in place.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {
@@ -165,8 +168,8 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
 	}
 	for _, policy := range p.classPolicies() {
-		// One entry without targets covers the class, but the policy must be available in the namespace of each Ingress.
-		// entryFor arranges that for the first Ingress, and the loop for the others.
+		// One entry without targets covers the whole class. The policy must also be shared with the namespace of each Ingress. entryFor does that
+		// for the first Ingress, and the loop for the others.
 		entries = append(entries, p.entryFor(policy, p.ingresses[0], nil))
 		for _, o := range p.ingresses[1:] {
 			p.usePolicyFor(policy, o)
@@ -213,7 +216,8 @@ func readableObjects(fields []Field) (objects []claim.Key) {
 	return objects
 }
 
-// withFingerprint describes a replaced object or annotation with a hash of its current rules, so that the daemon notices later edits.
+// withFingerprint describes a replaced object or annotation with a hash of its current rules, so that the daemon notices later edits. If no
+// hash can be computed, the report says so under referrer, the object that uses it.
 func (c *Conversion) withFingerprint(referrer *Object, needed claim.Replaced) config.Replaced {
 	if needed.Annotation != "" {
 		return config.Replaced{Annotation: needed.Annotation, Fingerprint: needed.Fingerprint}

@@ -14,8 +14,9 @@ import (
 // "copied", which means converted to HTTPRoutes. Sample requests are routed as the old gateway would and as headgate would, and the
 // results are compared.
 //
-// A classPlan, p, describes one installation of the old gateway. p.ingresses are its Ingresses. p.gateway.routes are the routes that were
-// converted from its objects. They reproduce the old gateway's behavior, so routing a request by them shows what the old gateway does.
+// A classPlan, p, describes one installation of the old gateway, and p.ingresses are its Ingresses. The old gateway itself is not available
+// for the comparison. But its objects have already been converted to routes that reproduce its behavior (p.gateway.routes). So "the old
+// gateway's rule" for a request is the converted rule that gets the request.
 
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
@@ -81,15 +82,15 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			inHeadgate := matchInHeadgate(pathsOnHost, path)
 			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
-			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
-			// The redirect of a whole port to HTTPS does not count as such an object.
+			// Suppose that no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route. That only gets
+			// a note. A route that merely redirects a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
 			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
 			if inHeadgate.ingress != ingress && !oldHTTPRule.comesFrom(ingress) && !oldHTTPSRule.comesFrom(ingress) {
-				continue // The request concerns only other objects.
+				continue // The request concerns this Ingress in neither gateway.
 			}
 			request := sample{host: ownPath.host, path: path, inHeadgate: inHeadgate, redirected: redirects}
 			p.compareSchemes(&result, request, oldHTTPRule, oldHTTPSRule)
@@ -134,7 +135,7 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	if wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPRule)
 	}
-	// Compare HTTPS too, unless the old gateway served the request over HTTP only.
+	// Compare HTTPS too. The exception is a request that the old gateway served only over HTTP: serving it over HTTPS as well is harmless.
 	if oldHTTPSRule.rule != nil || !wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPSRule)
 	}
@@ -176,7 +177,8 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	if servedNow && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
 		return
 	}
-	// The request now gets 404, or goes to another backend with the same policies. Two causes for that count as harmless.
+	// The old gateway served the request. In headgate, it gets 404, or goes to another backend with the same policies. That is a conflict,
+	// except in the following two cases.
 	switch {
 	case oldRule.matchedOnlyAsStringPrefix(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
@@ -188,9 +190,9 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	}
 }
 
-// samplePaths returns the request paths to try on a host. They lie at and around the paths of the host's Ingresses, and of all converted
-// rules that may get its requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and
-// /~/admin.
+// samplePaths returns the request paths to try on a host. Routing can only change at a configured path, so the samples lie at and around
+// the paths of the host's Ingresses, and of all converted rules that may get its requests. For /admin, the samples are /admin, /admin/,
+// /admin/~, /admin~ and /~/admin. The "~" is a literal character that stands in for any other text, such as ".php".
 func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	var boundaries []string
 	for _, path := range paths {
@@ -331,8 +333,9 @@ func redirectsToHTTPS(rule *Rule) bool {
 	return toHTTPS && keepsHostAndPath && toDefaultPort
 }
 
-// policySignature returns a text by which the access control of two rules can be compared. The text consists of the rule's flag "closed",
-// which means that it rejects all requests, and the addresses of its Policy values.
+// policySignature returns a text that is equal for two rules if they have the same access control. It consists of the rule's flag "closed",
+// which means that the rule rejects all requests, and the pointers to its policies. Pointers are enough, because the conversion reuses one
+// Policy for the same name and spec.
 func (r *Route) policySignature(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {

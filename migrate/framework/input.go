@@ -22,16 +22,18 @@ const FromAnnotation = foreign.FromAnnotation
 // Object is a Kubernetes object in the input of a migration. Its embedded Field is the whole manifest.
 //
 // A Field is a position in the manifest: Get("metadata.annotations") follows a dotted path, and Key follows a single key. The object
-// records which fields a converter has read, so that the report can list the others. peekText reads a value without such a record.
+// records which fields a converter has read, so that the migration report can list the others. peekText reads a value without such a
+// record. A "finding" is a message about a field in that report.
 type Object struct {
 	Field
 	APIVersion, Group, Kind, Namespace, Name string
-	// Origin is its file and line, or "" in a cluster.
+	// Origin is the file and line that the object was read from, or "" if it was read from a cluster.
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
 	// UnreliableReason explains why the cluster's version of the object may differ from this one, for example because the input has two
-	// versions of a ConfigMap. Most ConfigMaps have nothing to do with the gateway, so it is reported only if a converter reads the object.
+	// versions of a ConfigMap. Many such objects have nothing to do with the gateway, so the reason is reported only if a converter reads the
+	// object.
 	UnreliableReason string
 
 	// These are sets of field paths. For example, converting spec.tls adds "spec.tls" to convertedPaths. It adds the parents "spec" and "",
@@ -102,8 +104,8 @@ type Input struct {
 	FetchSecret func(snapshot.Key) Map
 	// Findings are about the input itself.
 	Findings []report.Finding
-	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by origin. Any route that the text
-	// mentions fails closed.
+	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by its place in the input. Any route that the text
+	// mentions fails closed, because it may be a target.
 	UnparsablePolicies map[string]string
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
@@ -112,12 +114,13 @@ type Input struct {
 	objects      map[objectID]*Object
 	sortedByKind map[string][]*Object // by kind; filled on demand
 	secrets      map[snapshot.Key]*Object
-	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
+	// secretLines holds the lines of the Secrets that a converter has read. They are redacted in the output. disclosed holds the exceptions:
+	// harmless values, such as a token issuer, that the user has allowed with --with-secrets.
 	secretLines, disclosed map[string]bool
 	accepted               report.Accepted // the findings that the user has accepted with --accept
 }
 
-// NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
+// NewInput returns an empty Input. It accepts Secrets, and the kinds that are needed to migrate from the given gateway products.
 func NewInput(products []Product) *Input {
 	return &Input{
 		UnparsablePolicies: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
@@ -165,7 +168,9 @@ func (in *Input) Add(o *Object) {
 	}
 }
 
-// reportDuplicate reports a second, different version of an object, which is ignored.
+// reportDuplicate reports that the input has a second, different version of o. The migration converts o and ignores other, but cannot know
+// which of them the cluster has. Depending on the kind and on the difference, the routes that depend on o fail closed, or the user gets at
+// most a warning.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
@@ -173,7 +178,8 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 		wholeObject.FailClosed(message, other.Origin) // The affected routes reject all requests.
 		return
 	}
-	// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
+	// Most objects of the following kinds have nothing to do with the gateway. So only record the duplicate here. It can be reported later, if
+	// the object is read.
 	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
 	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // the policies themselves, Services and workloads
 	if isReadForNetworkPolicies || slices.Contains(generalKinds, o.Kind) {
@@ -187,7 +193,8 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	}
 }
 
-// differsInProductAnnotation reports whether two versions differ in an annotation of a gateway product, which may restrict access.
+// differsInProductAnnotation reports whether two versions differ in an annotation of a gateway product, such as konghq.com/plugins. Such an
+// annotation may restrict access.
 func (o *Object) differsInProductAnnotation(other *Object) bool {
 	const anyPrefix = ""
 	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
@@ -199,16 +206,18 @@ func (o *Object) differsInProductAnnotation(other *Object) bool {
 
 // mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
 func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
+	// Two kinds of object are assumed not to: an object of Gateway API that is not a route, such as a Gateway, and an object whose kind lists
+	// the whole spec in Harmless, the fields that never restrict access.
 	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
 	specIsDeclaredHarmless := slices.Contains(kind.Harmless, "spec")
 	if isGatewayAPINonRoute || specIsDeclaredHarmless {
 		return false
 	}
-	// For a policy, a route or another custom resource, any difference may concern access control.
+	// For another product's policy, a route or a custom resource, any difference may concern access control.
 	if _, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind); isPolicy || o.Kind != "Ingress" {
 		return true
 	}
-	// An Ingress has its access control in its annotations.
+	// That leaves the Ingress, which has its access control in its annotations.
 	annotationsOf := func(x *Object) string { return report.CompactJSON(x.Get("metadata.annotations").value) }
 	return annotationsOf(o) != annotationsOf(other)
 }

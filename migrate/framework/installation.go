@@ -26,8 +26,8 @@ type Installation struct {
 	Gateways []*Gateway
 	// Closed is set if a setting that may restrict all of its routes is not converted.
 	Closed bool
-	// WhyPrivateByDefault is set if the installation keeps an Ingress without annotations more private than headgate would, and says how. The
-	// Ingresses are then converted to routes, instead of being served unchanged ("in place").
+	// WhyPrivateByDefault is set if the installation restricts access even to an Ingress without annotations, and says how. Serving its
+	// Ingresses unchanged ("in place") would lose that restriction, so they are converted to routes instead.
 	WhyPrivateByDefault string
 	// Defaults are the input objects that configure all its routes, such as Traefik's default TLSOption. They matter because somebody could
 	// add access control to them after the migration.
@@ -86,7 +86,8 @@ func (c *Conversion) AddInstallation(installation *Installation) *Installation {
 // OwnInstallations returns the installations of this product.
 func (c *Conversion) OwnInstallations() []*Installation { return slices.Clone(c.ownInstallations) }
 
-// installationsOf returns the installations that serve a class. Any of them may serve an object without a class.
+// installationsOf returns the installations that serve an Ingress class. For class "", it returns all of them, because any installation may
+// serve an object without a class.
 func (c *Conversion) installationsOf(class string) []*Installation {
 	return slices.DeleteFunc(c.OwnInstallations(), func(installation *Installation) bool {
 		return class != "" && !slices.Contains(installation.Scope.Classes, class)
@@ -109,11 +110,11 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	return nil
 }
 
-// SeparateGateway returns the label of the generated Gateway for an object. The label tells generated Gateways apart, and the converter
-// passes the label that it would use for the object's class.
+// SeparateGateway returns the label of the generated Gateway for an object. A migration can generate several Gateways, and tells them apart
+// by their labels. The converter passes the label that it has chosen for the object's class.
 //
 // Two installations with the same class need separate Gateways, because one of them may be private. So only the first installation of a
-// class keeps the given label. For a second installation ops/internal, the label "web" becomes "web-ops-internal".
+// class keeps the given label. For a second one, named "internal" in the namespace "ops", the label "web" becomes "web-ops-internal".
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	installation := c.InstallationOf(o, class)
 	if installation == nil {
@@ -174,7 +175,8 @@ func (c *Conversion) linkGatewaysToInstallations() {
 		if slices.ContainsFunc(c.ownInstallations, func(installation *Installation) bool { return slices.Contains(installation.Gateways, g) }) {
 			continue
 		}
-		// No route shows which installation serves this Gateway. Add it to all installations, so that it gets the access checks of all.
+		// No route shows which installation serves this Gateway. To fail closed, add it to every installation, so that it gets the access checks
+		// of each one.
 		for _, installation := range c.ownInstallations {
 			installation.Gateways = append(installation.Gateways, g)
 		}
@@ -182,10 +184,11 @@ func (c *Conversion) linkGatewaysToInstallations() {
 }
 
 // applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. A proxy is a workload or Helm
-// release that receives the old gateway's traffic.
+// release that receives the old gateway's traffic. c.exposureByProxy has the proxies that are not public.
 //
-// With Traefik, the proxy is the installation itself. But Kong and Contour run proxies and controllers as separate workloads, and the input
-// does not show which belong together. Such a separate proxy counts for all installations.
+// With Traefik, the proxy is the same object as the installation (installation.From). But Kong and Contour run proxies and controllers as
+// separate workloads, and the input does not show which belong together. So a proxy that is not itself an installation counts for all
+// installations.
 func (c *Conversion) applyExposureOfProxies(installation *Installation) {
 	for proxy, exposure := range c.exposureByProxy {
 		isSeparateProxy := !slices.ContainsFunc(c.ownInstallations, func(other *Installation) bool { return other.From.object == proxy })

@@ -10,9 +10,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// The gateway that is being migrated may listen on a port that the edge hosts (the machines that run headgate) need themselves, such
-// as port 22 for SSH. An HTTP, HTTPS or TLS listener on such a reserved port is dropped. For other conflicts, such as a TCP listener on
-// port 22, the Gateway needs an IP address of its own.
+// The gateway that is being migrated may listen on a port that the edge hosts (the machines that run headgate) need themselves, such as
+// port 22 for SSH. What happens then depends on the listener's protocol:
+//   - An HTTP, HTTPS or TLS listener on such a reserved port is dropped, because headgate would refuse it.
+//   - A TCP or UDP listener is kept, but its Gateway needs an IP address of its own.
 //
 // The type run holds the state of the whole migration. The type Conversion embeds run, and holds the converted routes and Gateways of one
 // old gateway product. The methods Differs and Note of an input field add a warning or an informational line to the migration report.
@@ -62,7 +63,7 @@ func (c *Conversion) dropRefusedListeners() {
 		// A route that was copied from a Gateway API route has parentRefs instead. r.Gateways[i] is the Gateway of r.Parents[i].
 		// Iterate backwards, so that a deletion does not shift the remaining indexes.
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
-			// Keep only the parent's listeners that the parentRef selects and that can serve this kind of route.
+			// Find the parent's listeners that serve this route: the parentRef selects them, and their protocol fits the kind of route.
 			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
 				isHTTPListener := schemeOf(l.Protocol) != "" && l.Protocol != gatewayv1.TLSProtocolType
 				return !Attaches(ref, l) || r.IsHTTP() != isHTTPListener
@@ -78,13 +79,13 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 		}
 	}
-	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway gets its listeners only later.
+	// Now remove the refused listeners from the ListenerSets and Gateways, and drop those that have none left.
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
 		g.listenerSets = slices.DeleteFunc(g.listenerSets, func(set *Object) bool {
 			g.listenersBySet[set] = c.withoutRefused(set, g.listenersBySet[set])
 			return len(g.listenersBySet[set]) == 0
 		})
-		// Keep a Gateway that had no listeners in the first place.
+		// A generated Gateway gets its listeners only later, so keep a Gateway that had none in the first place.
 		originalCount := len(g.Spec.Listeners)
 		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)
 		return originalCount > 0 && len(g.Spec.Listeners)+len(g.listenerSets) == 0
@@ -119,8 +120,9 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 		protocol := gatewayv1.ProtocolType(listener.Key("protocol").Text())
 		setting := r.settingThatReserves(port)
 		for _, l := range r.options.Listeners {
-			// l is one of the edge hosts' own HTTP or HTTPS listeners. It conflicts if it has the same port but another scheme, such as HTTPS
-			// against plain TCP on port 443. A UDP listener conflicts only if l also serves HTTP/3, which runs over UDP.
+			// The port may also be taken by l, one of the edge hosts' own HTTP or HTTPS listeners. Listeners with the same scheme can share a port,
+			// but, for example, plain TCP and HTTPS cannot share port 443. A UDP listener conflicts only if l also serves HTTP/3, which runs over
+			// UDP.
 			sameTransport := protocol != gatewayv1.UDPProtocolType || l.HTTP3
 			if sameTransport && int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) {
 				setting = "listeners." + string(l.Scheme)

@@ -11,11 +11,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// expandStringPrefixes completes the rules that were converted from a product that compares prefixes as strings. There, /admin also
-// matches /admin.php. Gateway API matches only whole segments, so each such rule gets an additional regex, such as /admin[^/].*.
+// expandStringPrefixes completes the rules that were converted from a product that compares prefixes as strings. There, /admin also matches
+// /admin.php. Gateway API matches only whole segments, so each such rule gets an additional match with a regex, such as /admin[^/].*.
 //
-// An "obstacle" is a reason why the regex cannot reproduce the old behaviour. The migration report then lists the route as different.
-// If the rule restricts access, paths such as /admin.php get a 404, so that they cannot reach an unprotected rule.
+// Sometimes that regex cannot reproduce the old behaviour, and the reason is called an "obstacle". The rule then gets no regex, and the
+// migration report lists the route as different. But if the rule restricts access, /admin.php must not fall through to an unprotected rule.
+// So the regex goes into a new rule that responds with 404.
 func (c *Conversion) expandStringPrefixes() {
 	// The first loop only collects the changes, and the second loop applies them. Otherwise a regex that was just added would count as a
 	// competing rule when the next regex is computed.
@@ -82,11 +83,12 @@ func PrefixDiffers(prefix, outcome, obstacle string) string {
 // WholeSegments is the reason why a rule that rewrites its prefix cannot get the additional regex.
 const WholeSegments = "Gateway API replaces only whole segments"
 
-// continuationRegex returns the regex for the paths that extend the prefix's last segment. obstacle says why the rule cannot use that
-// regex, or is "". In headgate, a regex takes precedence over all prefixes and over all shorter regexes. So the new regex must not match
-// paths that belong to such rules.
+// continuationRegex returns the regex for the paths that continue the prefix's last segment, such as /admin.php for /admin. obstacle says
+// why the rule cannot use that regex, or is "".
 //
-// For example, if another rule has the prefix /administrator, the regex for /admin is /admin(?!istrator(/|$))[^/].*.
+// The new regex must not take requests away from other rules. That can happen because, in headgate, a regex beats every prefix and every
+// shorter regex. For example, if another rule has the prefix /administrator, the regex for /admin must leave it out:
+// /admin(?!istrator(/|$))[^/].*.
 func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
 	prefix := rule.StringPrefix
 	// Collect the competing regexes, and the longer prefixes that the new regex must leave out.
@@ -98,13 +100,13 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 			return
 		}
 		if *m.Path.Type == gatewayv1.PathMatchExact || !extendsLastSegment(path, prefix) {
-			return // The regex takes no requests from this match: an exact path outranks it, and the other prefixes do not conflict with it.
+			return // No conflict: an exact path beats the regex, and a prefix such as /shop or /admin/users has no path in common with it.
 		}
 		rest := strings.TrimPrefix(path, prefix)
 		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 		switch {
 		// Suppose that /administrator has a rule only for POST. The regex would have to take its GET requests, but not its POST requests. An
-		// exclusion in the regex cannot express that. The same holds if the other rule has other hostnames.
+		// exclusion in the regex cannot express that. Likewise, it cannot exclude the path on only some of the route's hostnames.
 		case hasConditions || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
 		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
@@ -120,7 +122,8 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		pattern += "(?!" + strings.Join(slices.Compact(exclusions), "|") + ")"
 	}
 	pattern += "[^/].*"
-	// The new regex would take requests from another regex that is not longer, and that may match the same paths.
+	// Another regex cannot be excluded. It is an obstacle if it may match the same paths and is not longer, because the new regex could then
+	// beat it. Whether they may overlap is judged by the literal text with which the other regex starts.
 	for _, otherRegex := range otherRegexes {
 		literal := LiteralPrefix(otherRegex)
 		mayOverlap := strings.HasPrefix(prefix, literal) || extendsLastSegment(literal, prefix)

@@ -112,10 +112,11 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	return &r.Result
 }
 
-// findProductsInUse returns a Conversion for each product that appears in the input, and assigns to it the Ingresses of its classes.
+// findProductsInUse returns a Conversion for each product that appears in the input, and makes it the owner of the Ingresses of its
+// classes.
 //
-// An Ingress without a class is assigned here only if there is a single candidate product. With several candidates, such an Ingress does
-// not show which product is in use. convertProduct assigns it later.
+// An Ingress without a class could belong to any product. If there is only one product to look for, such an Ingress counts as a sign that
+// the product is in use (servesClassless). If there are several, it proves nothing, and convertProduct assigns it later.
 func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
@@ -134,15 +135,17 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 
 // convertProduct converts all objects of one product, and adds the result to the output.
 func (c *Conversion) convertProduct() {
-	// Assign the Ingresses without a class that findProductsInUse has left over. The first product that serves Ingresses gets them all. Only
-	// such a product declares annotations.
+	// Take the Ingresses without a class that still have no owner, if this product serves Ingresses at all. Only such a product declares
+	// annotations. With several products, the first one therefore gets all of these Ingresses.
 	c.servesClassless = len(c.product.Annotations) > 0
 	c.claimIngresses()
 
 	// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
 	c.copyGatewayAPI()
 	c.reportUnreadHelmOverrides()
-	originals := c.serializeGatewaysAndRoutes() // An in-place migration uses this to see what the converter changes.
+	// Remember the copies as they are before the converter runs. An in-place migration compares with this, to see what the converter has
+	// changed.
+	originals := c.serializeGatewaysAndRoutes()
 	c.product.Convert(c)
 
 	// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
@@ -218,8 +221,8 @@ func (r *run) reportRemainingFindings() {
 	}
 }
 
-// completeGatewayManifests adds the GatewayClass if it is missing. It also gives an address pool to the Gateways that cannot share
-// the edge hosts' addresses, unless they ask for a specific address.
+// completeGatewayManifests adds the GatewayClass if it is missing. It also makes each Gateway that cannot share the edge hosts' addresses
+// request an address from a pool, unless it already asks for a specific address.
 func (r *run) completeGatewayManifests() {
 	gatewayManifests := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
 	for _, m := range gatewayManifests {
@@ -278,20 +281,21 @@ func (r *run) sortManifestsForApply() {
 	})
 }
 
-// recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller. But if the input
-// files lack the route's Gateway, its controller is unknown. The route may belong to the product after all, and is reported as not served.
+// recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller, and is only listed
+// as such. But if the input files lack the route's Gateway, its controller is unknown. The route may then belong to one of the products
+// after all, so it is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// A parent is foreign if it belongs to another controller. That is true for every parent that is not a Gateway. It is also true for a
-	// Gateway in the input: had it belonged to one of the products, that product would have converted the route. peekText reads a field
-	// without marking it as converted.
+	// A parent is "foreign" if it is known to belong to another controller. That is assumed for every parent that is not a Gateway. It is also
+	// true for a Gateway that is in the input: had it belonged to one of the products, that product would have converted the route.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)
 		id := objectID{snapshot.GatewayGroup, kind, namespace, ref.Key("name").peekText()}
 		return kind != "Gateway" || r.in.objects[id] != nil
 	}
-	// No Gateway can be missing if the input is a live cluster, or if the object has no parents, like an Ingress.
+	// The route also belongs to another controller if no Gateway can be missing: the input is a live cluster, or the object has no parents,
+	// like an Ingress.
 	if r.in.IsFromCluster || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
 		r.OfOtherControllers = append(r.OfOtherControllers, o)
 		return

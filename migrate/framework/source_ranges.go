@@ -55,7 +55,7 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 		}
 		// Argo CD: the Helm parameters of a source override single values.
 		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-			if !source.contains(values) { // This source of an Argo CD Application installs another chart.
+			if !source.contains(values) { // An Application can have several sources, and values belongs to only one of them.
 				continue
 			}
 			for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
@@ -79,7 +79,8 @@ func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField
 	f.Differs("this value is not read; write it into %s, and convert again", supportedField)
 }
 
-// SourceRangesIn finds the loadBalancerSourceRanges in a Service or in a chart's values. It skips lists that allow everyone.
+// SourceRangesIn searches a Service or a chart's values recursively for lists of loadBalancerSourceRanges. It skips lists that allow
+// everyone.
 func SourceRangesIn(f Field) (all []Field) {
 	for _, name := range f.Keys() {
 		part := f.Key(name)
@@ -94,8 +95,8 @@ func SourceRangesIn(f Field) (all []Field) {
 	return all
 }
 
-// AllowsEveryone reports whether a list of loadBalancerSourceRanges restricts nothing. "0.0.0.0/0" alone is the usual way to write that.
-// Beside IPv6 ranges it opens only IPv4, because Kubernetes applies the ranges of each IP family separately.
+// AllowsEveryone reports whether a list of loadBalancerSourceRanges restricts nothing. "0.0.0.0/0" is the usual way to write that. But a
+// list such as ["0.0.0.0/0", "2001:db8::/32"] still restricts IPv6, because Kubernetes applies the ranges of each IP family separately.
 func AllowsEveryone(ranges []string) bool {
 	has := func(want string) bool {
 		return slices.ContainsFunc(ranges, func(network string) bool { return strings.TrimSpace(network) == want })
@@ -132,8 +133,8 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		// The name omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
 		name := values.object.Namespace + "/" + values.object.Name
 		all[name] = append(all[name], SourceRangesIn(values)...)
-		// A user may make the chart's Service private, and write a public Service by hand instead. The ranges of that replacement count then.
-		// Remove the release's own entry if it has no ranges, because it would look like a second load balancer that is open to everyone.
+		// A user may make the chart's Service private, and write a public Service by hand instead. That replacement is then the load balancer.
+		// The release's own entry must go if it has no ranges, because it would look like a second load balancer that is open to everyone.
 		for _, s := range c.replacementServices[name] {
 			all[s.String()] = SourceRangesIn(s.Field)
 			if len(all[name]) == 0 {
@@ -150,8 +151,9 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 // convertSourceRanges turns the loadBalancerSourceRanges of the old gateway into an IP allow-list on all Gateways.
 //
 // All routes fail closed instead in two cases:
-//   - The load balancers have different ranges. It is unknown which routes were behind which load balancer.
-//   - There are trusted proxies. The ranges tested the proxy's address, but the allow-list would test the forwarded client IP.
+//   - The load balancers have different ranges, or one has none. It is unknown which routes were behind which load balancer.
+//   - Trusted proxies are configured, such as a CDN. The ranges have tested the address of such a proxy, but the allow-list would
+//     test the client IP that the proxy forwards.
 func (c *Conversion) convertSourceRanges() {
 	var lists []Field
 	anyUnrestricted := false
@@ -181,7 +183,8 @@ func (c *Conversion) convertSourceRanges() {
 	}
 	for _, r := range c.routes {
 		if !r.IsHTTP() {
-			// This policy cannot be enforced on a TCP, UDP or TLS route. Attaching it makes a later check close the route.
+			// A policy cannot be enforced on a TCP, UDP or TLS route, so such a route must fail closed. checkRules does that later for each route
+			// that has a policy of its own, so attach it here.
 			r.Policies = append(r.Policies, policy)
 		}
 	}

@@ -33,15 +33,15 @@ type routePart struct {
 	matchCount int // the number of matches in all its rules
 }
 
-// split divides a route into parts that fit Gateway API's limits.
+// split divides a route into parts that fit Gateway API's limits. It also decides how the policies of each rule are attached.
 //
-// A policy can be attached to one rule with a filter, or to a whole object with an annotation. The annotation is used if all rules have
-// the same policies. It is also needed for a policy in another namespace, which a filter cannot reference. A rule with such a policy
-// can share its part only with rules that have the same policies.
+// There are two ways. A filter attaches a policy to one rule, and an annotation attaches it to a whole object. The annotation is used in
+// two cases: all rules have the same policies, or a policy is in another namespace, which a filter cannot reference. An annotation affects
+// all rules of its part, so such a rule can share a part only with rules that have the same policies.
 func (r *Route) split() (parts []*routePart) {
 	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
-		var routePolicies []*Policy // the policies for the annotation; nil if the rule keeps them as filters
+		var routePolicies []*Policy // the policies that go into the annotation; nil if the rule keeps its policies as filters
 		isInOtherNamespace := func(p *Policy) bool { return p.Namespace != r.Source.Namespace }
 		if allRulesSharePolicies || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
 			routePolicies = original.Policies
@@ -64,8 +64,8 @@ func (r *Route) split() (parts []*routePart) {
 
 // addToFittingPart puts a rule into the first part that has room and the same policies, or else into a new part.
 func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*routePart {
-	// Gateway API allows 128 matches (2*maxMatches) in a whole route. A rule without matches gets one default match, which matchCount does not
-	// include. So keep one match in reserve for each rule.
+	// Gateway API allows 128 matches (2*maxMatches) in a whole route. The API server gives each rule without matches one default match, which
+	// matchCount does not include. So leave room for one such match in each of the MaxRules rules.
 	const maxMatchesPerPart = 2*maxMatches - MaxRules
 	for _, p := range parts {
 		hasRoom := len(p.rules) < MaxRules && p.matchCount+len(rule.Matches) <= maxMatchesPerPart
@@ -130,14 +130,16 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	dropDefaults(manifest)
 	c.inheritMetadata(manifest, r.Source)
 	maps.Copy(manifest.Annotations, r.Annotations)
-	c.hideFromExternalDNS(manifest) // DNS must keep pointing to the old gateway, unless --take-over is given
+	c.hideFromExternalDNS(manifest) // DNS must keep pointing to the old gateway, unless --take-over is given.
 	policies := slices.Concat(r.Policies, p.policies)
 	if r.IsHTTP() {
 		c.annotatePolicies(manifest, policies, sources)
 	}
-	c.annotateReplaced(manifest, inputFields, policies) // names the old gateway's policies that were converted into this object
-	c.annotateOriginals(manifest, r)                    // adds fingerprints of the input objects, so that headgate notices when they change
-	manifest.Routes = sources                           // the input routes whose entries in the report depend on this object
+	// Add two annotations for the daemon. The first names the old gateway's policies that this object replaces. The second has hashes of the
+	// access rules in the input objects, by which the daemon notices if somebody changes those rules later.
+	c.annotateReplaced(manifest, inputFields, policies)
+	c.annotateOriginals(manifest, r)
+	manifest.Routes = sources // the input routes whose entries in the report depend on this object
 	c.Manifests = append(c.Manifests, manifest)
 }
 
@@ -156,8 +158,8 @@ func (c *Conversion) requestH2CBackends(r *Route, rules []*Rule) {
 	}
 }
 
-// parentsFor returns the parentRefs for the output object that serves the given hosts, which are a subset of r.Hostnames. It omits the
-// listeners that were generated for the route's remaining hosts.
+// parentsFor returns the parentRefs for one output object of a route. A route with many hostnames becomes several objects, and hosts are
+// the hostnames of this one. The object must not reference the listeners that were generated for the other hostnames.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
 		hasGeneratedListeners := len(r.On) > 0 // r.On lists the listeners that are generated for the route
@@ -190,11 +192,12 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		const missingService, anyPort = ClosedPolicy, 1
 		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, missingService, anyPort)}
 	}
+	// A backend in another namespace needs a ReferenceGrant. Record that for writeGrants.
 	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		key := serviceOf(r, b)
 		if key.Namespace == r.Source.Namespace {
 			b.Namespace = nil
-		} else if !slices.Contains(r.originalBackends, key) { // The original route's backends need no new grant.
+		} else if !slices.Contains(r.originalBackends, key) { // If the original route had this backend, no new grant is needed.
 			needed := grant{serviceNamespace: key.Namespace, routeNamespace: r.Source.Namespace}
 			c.grants[needed] = append(c.grants[needed], grantedReference{routeKind: cmp.Or(r.Kind, "HTTPRoute"), service: key.Name})
 		}

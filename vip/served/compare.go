@@ -58,9 +58,11 @@ func (s Summary) Known() bool { return s.Scope != 0 }
 
 // Host is a candidate for owning an address, with its health grade and its state.
 type Host struct {
-	// Grade holds the host's known faults, and rates them as Current, Impaired, Stale or Down, from best to worst.
+	// Grade holds the host's known faults, such as grade.DiskUnwritable. The worst of them rates the host as Current, Impaired, Stale or Down,
+	// from best to worst.
 	Grade grade.Assessment
-	// Level is that rating as a number, where higher is worse. If the host cannot serve the address in question, Level is that of Down.
+	// Level is that rating as a number, where higher is worse. Unlike Grade, it is specific to one address: a host that cannot serve that
+	// address has the Level of Down.
 	Level int
 	State Summary
 }
@@ -79,10 +81,11 @@ const (
 	Better
 )
 
-// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is
-// down, how recent its state is, and its remaining faults.
-// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, other is
-// only Steadier. Once other has received a change, it is Better.
+// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is down,
+// how recent its state is, and its remaining faults.
+//
+// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, the verdict
+// is only Steadier. Once other has received a change that own lacks, the verdict is Better.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
 	if otherUnfit && !ownUnfit {
@@ -127,7 +130,8 @@ func compareStates(own, other *Host) Verdict {
 	return Better
 }
 
-// verdictIfOwnFault handles a fault that exactly one host has. It returns verdict if that is this host, and Worse if it is the other.
+// verdictIfOwnFault handles a fault that exactly one of the two hosts has. If own has it, other is the better host, and the result is the
+// given verdict. If other has it, the result is Worse.
 func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revive // an observed fact, not a switch
 	if isOwnFault {
 		return verdict
@@ -161,8 +165,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Exactly one host is down. Compare handles that case itself, unless the healthier host may have the same fault without knowing it (see
-		// downComparedTo). So a move would not help here.
+		// Exactly one host is down. Compare lets that case get here only if the healthier host may have the same fault without knowing it (see
+		// downComparedTo). A move would not help then.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -184,7 +188,9 @@ func compareFaults(own, other *Host) Verdict {
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && otherFailing == 0:
-		return Better // This is more than Steadier, because without its daemon this host also runs no health checks.
+		// For a host without a daemon, all sources count as failing, which would only make other Steadier below. But such a host also runs no
+		// health checks, so other is Better.
+		return Better
 	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
 		return Equal // each host misses a source that the other can read
 	case ownFailing != otherFailing:
@@ -222,11 +228,11 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.FilesMissing) && !other.Grade.Has(grade.FilesMissing)
 }
 
-// downComparedTo reports whether h counts as down when it is compared with other.
+// downComparedTo reports whether h counts as down when it is compared with other. Normally that just means that its Level is Down.
 //
-// There is one exception, in which h is down but does not count as down. Suppose that the cluster's nodes become unreachable for both
-// hosts, while the daemon of other is stopped. Only h notices, and is down. other looks healthier, but moving the address there would not
-// help. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
+// The exception is a fault that other may have too, without knowing it. Suppose that the cluster's nodes become unreachable for both hosts,
+// while the daemon of other is stopped. Only h notices, and is Down. other looks healthier, but moving the address there would not help, so
+// h is excused. h is never excused if its own daemon has not responded yet (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -237,8 +243,9 @@ func (h *Host) downComparedTo(other *Host) bool {
 	return !isExcused
 }
 
-// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. It repeats the Tracker's checks
-// for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
+// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. The Tracker of h normally sets that
+// flag for outdated shares and missing routes. But it needs Reports from the daemon of other for that, and gets none while that daemon is
+// stopped. So this function repeats both checks on the Summaries, which the VIP processes keep exchanging.
 func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
 	if ours.Is(Unfit) {

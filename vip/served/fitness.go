@@ -14,8 +14,9 @@ import (
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
 
-// GroupCluster identifies the Kubernetes cluster that all gateway hosts of the group should read. It protects the group from a host
-// with the wrong kubeconfig. Every host stores it, and when hosts disagree, the value with the highest Number wins.
+// GroupCluster identifies the Kubernetes cluster that all gateway hosts of the group should read. It protects the group from a host with
+// the wrong kubeconfig. To "confirm" a cluster is to make it the GroupCluster. That happens when all hosts read it, or when the operator
+// chooses it. Every host stores the GroupCluster, and when hosts disagree, the value with the highest Number wins.
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
 	Number   uint64 `json:"number,omitempty"` // increases with each confirmation
@@ -51,8 +52,9 @@ func (t *Tracker) confirmCluster() {
 	}
 }
 
-// allReadOurCluster reports whether all partners read the same cluster as this host. If the group already has a confirmed cluster, a
-// partner that is down is assumed to still read the confirmed one, and so counts as disagreeing.
+// allReadOurCluster reports whether enough partners read the same cluster as this host to confirm it. No live partner may read another
+// cluster. For the group's first cluster, one agreeing partner is then enough. Replacing a confirmed cluster needs the agreement of all
+// hosts, because a host that is down may still read the old one.
 func (t *Tracker) allReadOurCluster() bool {
 	agreeing := 0
 	for _, p := range t.partners {
@@ -67,10 +69,10 @@ func (t *Tracker) allReadOurCluster() bool {
 		}
 	}
 	if t.memory.GroupCluster.Identity == "" {
-		return agreeing > 0 // For the first confirmation one partner is enough, because partners with an older release report no cluster.
+		return agreeing > 0 // Asking for more could never succeed next to an older release, which reports no cluster.
 	}
-	// To replace a confirmed cluster, all other hosts must agree. That includes configured hosts that are down, and live hosts that are not
-	// configured. Right after a start, this host may not know all of them yet, so it also waits for the first Report (startupCheckDone).
+	// The hosts that must agree include configured hosts that are down, and live hosts that are not configured. Right after a start, this host
+	// may not know all of them yet, so it also waits for the first Report (startupCheckDone).
 	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
 	return agreeing >= otherHosts && t.startupCheckDone
 }
@@ -88,7 +90,8 @@ func (t *Tracker) updateFitness(now time.Time) {
 		t.unfitSince = t.Clock(now) // the time on the clock that the group shares
 	}
 	t.unfitReason = found
-	// Remember the lack of routes until they have arrived, even if the partner that revealed it disappears.
+	// Remember the lack of routes until they have arrived, even if the partner that revealed it disappears. A host that lacks routes, or that
+	// is new, waits until it has the routes of its group.
 	memory.LacksGroupRoutes = memory.LacksGroupRoutes || found.Fault == MissingRoutes
 	awaitsRoutes := memory.LacksGroupRoutes || !memory.HasServedGroupRoutes
 	if found.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
@@ -132,26 +135,25 @@ func (t *Tracker) isReference(p *partner) bool {
 	return !readsOtherCluster && t.isAlive(p)
 }
 
-// lacksRoutesOf reports whether this host is unfit because it lacks most of a partner's routes. It compares with PeakRoutes, the highest
-// number of routes that this host has ever served, and not with the current number.
+// lacksRoutesOf reports whether this host is unfit because it lacks most of a partner's routes.
 //
-// Suppose that a mass deletion leaves 3 of 200 routes. Each host's loss guard keeps serving the 200 for as long as the deletion looks
-// suspicious. If this host once had 200 routes and now has 3, it has seen and accepted the deletion. A partner that still has 200
-// routes is then outdated, and this host is not at fault.
+// It compares the partner's routes with PeakRoutes, the most routes that this host has ever served, and not with the current number. The
+// reason is mass deletions. Suppose that 3 of 200 routes are left. This host has accepted the deletion and serves 3, while the partner's
+// loss guard still serves 200. The partner is then outdated, and this host is not at fault. Its PeakRoutes of 200 shows that.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
-	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes): // This host has served at least half as many routes as the partner has.
+	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes): // In all later cases, this host has never had half of the partner's routes.
 		return false
-	case p.LossGuardActive: // The partner's loss guard still serves vanished routes, which this host never had.
+	case p.LossGuardActive: // The partner guards routes that may have vanished by mistake, and this host cannot serve them.
 		return true
-	case memory.LacksGroupRoutes: // The fault is already known.
+	case memory.LacksGroupRoutes: // The fault was found earlier, and lasts until the routes arrive.
 		return true
-	case memory.HasServedGroupRoutes: // A host that has served the group's routes before stays fit.
+	case memory.HasServedGroupRoutes: // This host once had the group's routes, so the partner's must have grown since. It stays fit.
 		return false
 	}
-	// This host is new, and has less than half of the partner's routes. That is a fault, with one exception: the partner reads the same
-	// cluster, but its state is not current. Its extra routes may then have been deleted in the meantime.
+	// This host is new, and has less than half of the partner's routes. That is a fault, with one exception: both read the same cluster, and
+	// the partner's state is not current. The partner's extra routes may then have been deleted from that cluster.
 	canReadMainSource := p.FailingSources&MainSourceBit == 0
 	isCurrent := p.HasAppliedState && canReadMainSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
@@ -159,7 +161,7 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 }
 
 // hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If there is no partner to compare with,
-// it is enough that the host has any routes, and has been serving for establishedAfter.
+// it is enough that the host has any routes, and has been serving for establishedAfter, unless it is already known to lack routes.
 func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	if !t.hasAppliedState() {
 		return false
@@ -172,7 +174,8 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 		if isLessThanHalf(t.memory.PeakRoutes, p.State.Routes) {
 			return false
 		}
-		// A partner without routes counts only if all live hosts have reported. Otherwise a host that is still silent may have the routes.
+		// Matching a partner without routes proves little, because a host that has not reported yet may have the routes. So such a partner counts
+		// only once all live hosts have reported.
 		if p.State.Routes > 0 || len(t.partners) >= len(t.aliveMembers) {
 			compared = true
 		}
@@ -191,7 +194,8 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfitReason.Fault
-	// The loop finds the highest number of routes in the group, and checks whether a partner reads another cluster than this host.
+	// The loop finds the highest number of routes in the group. It also treats a partner that reads another cluster as the fault OtherCluster,
+	// even if this host has not been found unfit for that.
 	mostRoutes := memory.PeakRoutes
 	for _, p := range t.partners {
 		if !t.isReference(p) {

@@ -19,10 +19,12 @@ const maxMissed = 32
 //
 // For example, both hosts have the sum A in a bucket. An Ingress is edited, and the partner reports the sum B. This host records B as a
 // missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
+//
+// differences has every bucket whose sums differ, whichever host is behind. missedByBucket has only those in which this host is behind.
 type partner struct {
 	Report
 	name           string
-	previousSums   *Sums                  // the sums of the partner's previous Report, until the new one has been compared
+	previousSums   *Sums                  // the partner's sums at the previous comparison, which show what it has just changed
 	differences    map[int]difference     // by bucket
 	missedByBucket map[int][]missedChange // by bucket, with the oldest change first
 }
@@ -103,7 +105,8 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	missed := t.stillMissedChanges(p, bucket)
 	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
 	canRecord := !isRecorded && len(missed) < maxMissed
-	ownSumIsProven := t.listedAt > diff.since // A listing since the difference appeared proves that this host's sum is current.
+	// If this host has made a listing since the difference appeared, its own sum is current, so the partner's cannot be a missed change.
+	ownSumIsProven := t.listedAt > diff.since
 	if canRecord && !ownSumIsProven && t.partnerIsAhead(p, bucket) {
 		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: now})
 	}
@@ -138,7 +141,7 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
 	justChanged := p.previousSums != nil && p.previousSums[bucket] != theirs
 	if p.AsOf <= t.listedAt {
-		return false // this host's listing is at least as recent
+		return false // This host has made a listing since the partner's state was current.
 	}
 	if hadUntil, hadSameSum := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
 		// This host went from A to B, and the partner reports A. Usually that means that the partner is behind. But the cluster may have gone
@@ -149,15 +152,15 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
 	}
-	// This host has never had that sum. The partner is ahead if its state is more recent.
+	// This host has not had that sum recently, so the times must decide. The partner is ahead if its state is more recent.
 	if p.AsOf > t.memory.AsOf {
 		return true
 	}
 	if !p.HasAppliedState || p.HasMissedChanges {
 		return false // The partner still reports the state that it saved before a restart, or it is behind some host itself.
 	}
-	// The partner is up to date as far as it knows. So it also counts as ahead if its sum has just changed, or if both states have the same
-	// time.
+	// The partner's state is not more recent, but the partner is up to date as far as it knows. It still counts as ahead in two cases: its sum
+	// has just changed, or both states have the same time, so that either could be the newer one.
 	return justChanged || p.AsOf == t.memory.AsOf
 }
 
@@ -185,8 +188,8 @@ func (t *Tracker) longestWaitFor(p *partner, now time.Duration) (longest time.Du
 	return longest
 }
 
-// needsListing reports whether a missed change or a difference has lasted for relistAfter (3 s), so that this host should re-read the
-// cluster to settle it. Differences from a partner that is known to be behind do not count.
+// needsListing reports whether this host should re-read the cluster. It should if a missed change has lasted for relistAfter (3 s). It also
+// should if any other difference has lasted that long, to settle which host is right, unless the partner is known to be behind.
 func (t *Tracker) needsListing(now time.Duration) bool {
 	for _, p := range t.partners {
 		if t.longestWaitFor(p, now) >= relistAfter {

@@ -8,14 +8,17 @@ import (
 	"headgate/internal/retry"
 )
 
-// Each gateway host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect
-// that, the hosts of a group exchange checksums of the objects that they serve, and each host's Tracker compares them.
-// For example, host A reports an edited Ingress that host B has not seen. After 3 s, B reads all objects again. If B still lacks the
-// change after 6 s, it counts as stale, and the VIP process, which manages the virtual IPs, can move B's addresses to A.
+// Each gateway host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect that,
+// the hosts of a group exchange checksums of the objects that they serve (their "state"), and each host's Tracker compares them. For
+// example, host A reports an edited Ingress that host B has not seen. After 3 s, B reads all objects again, which is called a "listing". If
+// B still lacks the change after 6 s, it counts as stale, and the VIP process can move B's addresses to A.
+//
+// Checksums only show that two states differ, and not which is newer. So each host also keeps AsOf, the last time at which its state was
+// known to be up to date. Three events advance AsOf: a listing, the arrival of a change, and a report from another host that has a later
+// AsOf and no change that this host lacks.
 
 const (
 	// relistAfter is how long a difference from another host may last before this host makes a new listing.
-	// A listing is a complete re-read of the host's sources.
 	relistAfter = 3 * time.Second
 	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process moves the host's addresses 5 s later, which
 	// is 11 s after the change. The listing begins 3 s after the change, so it has 8 s to finish and prevent the move.
@@ -46,9 +49,9 @@ func (s *Sums) digest() (digest uint32) {
 // MainSourceBit is the Source.Bit of the host's main source: its "home" cluster, or its manifest folders.
 const MainSourceBit = 1
 
-// Source is one of the clusters that a host reads.
+// Source is a cluster that a host reads, or its manifest folders.
 type Source struct {
-	// Bit is a single bit, which stands for the same source on all hosts.
+	// Bit identifies the source in bit sets such as Report.FailingSources. It is a single bit, and is the same on all hosts.
 	Bit     uint32
 	Failing bool
 	// ListedAt is the start time of the last complete listing whose result the proxy serves.
@@ -72,6 +75,7 @@ type State struct {
 	Home string `json:"home,omitempty"`
 }
 
+// isKnown is false for a host that has neither applied a state nor saved one.
 func (s *State) isKnown() bool { return s.Sums != nil }
 
 // Observation is the daemon's current view of its own state and sources.
@@ -90,15 +94,15 @@ type Observation struct {
 	ChangingHome bool
 }
 
-// Memory is the part of a Tracker that is saved to disk, because the proxy keeps serving the same state after a restart of the daemon
-// or a reboot. AsOf is the last time at which State was known to be up to date.
+// Memory is the part of a Tracker that is saved to disk, because the proxy keeps serving the same state after a restart of the daemon or a
+// reboot.
 type Memory struct {
 	State        State         `json:"state"`
 	AsOf         time.Duration `json:"asOf"`
 	GroupCluster GroupCluster  `json:"group"` // the cluster that all hosts should read
-	// HasServedGroupRoutes is set once the host has served about as many routes as the other hosts of its group. Until then it counts as new.
+	// HasServedGroupRoutes is set once the host has served at least half as many routes as each other host. Until then it counts as new.
 	HasServedGroupRoutes bool `json:"established,omitempty"`
-	// LacksGroupRoutes is set while the host is known to lack most of the routes of the other hosts.
+	// LacksGroupRoutes is set when the host is found unfit for having too few routes, and stays set until it has enough.
 	LacksGroupRoutes bool `json:"lacking,omitempty"`
 	// PeakRoutes is the highest number of routes that the host has served.
 	PeakRoutes uint32 `json:"mostRoutes"`
@@ -129,7 +133,7 @@ type Tracker struct {
 	digest          uint32                      // all of memory.State.Sums in one checksum
 	clusterHash     uint32                      // the hash of memory.State.Cluster
 	failingSources  uint32                      // the bits of the sources that are failing
-	formerSums      map[bucketSum]time.Duration // the sums that this host has had, and until when
+	formerSums      map[bucketSum]time.Duration // this host's earlier sums, and until when it had them; see historyRetention
 	partners        []*partner
 	aliveMembers    []string // the other hosts that are alive
 	expectedMembers int      // the number of other hosts in the configuration
@@ -157,7 +161,8 @@ type bucketSum struct {
 
 // NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
-	// Resume the group's clock shortly after the saved time. usualLag (2 s) is the normal delay between two healthy hosts.
+	// Resume the group's clock shortly after the saved AsOf. usualLag (2 s) is the normal delay between two healthy hosts. The first report
+	// from a partner moves the clock forward to the group's real time.
 	clock := m.AsOf + usualLag
 	t := &Tracker{memory: m, epoch: now.Add(-clock), formerSums: map[bucketSum]time.Duration{}}
 	if m.State.isKnown() {
@@ -183,8 +188,8 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 	t.expectedMembers = expected
 }
 
-// SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none.
-// Summary then no longer marks this host as Unchecked, which means that it has not compared itself with a partner yet.
+// SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none. While a host waits
+// for that Report, its Summary has the flag Unchecked.
 func (t *Tracker) SkipCheck() { t.startupCheckDone = true }
 
 // Observe updates the Tracker with the daemon's own state. Call it each time a state has been applied, and also once a second.
@@ -211,8 +216,8 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	t.evaluate(now)
 	if changed {
 		t.changedAt = clock
-		// A change has just arrived, which shows that the state is up to date now. But if a partner has a change that this host lacks, the state
-		// is only up to date until just before that change. completeUntil returns the earlier of the two times.
+		// A change has just arrived, so the watch works, and AsOf can advance to the present. The exception is that a partner has another change
+		// that this host lacks. completeUntil then returns the time just before that change instead.
 		t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(clock))
 	}
 	if clock-t.prunedAt > historyRetention {
@@ -229,8 +234,8 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if next.Cluster != old.Cluster {
 		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
-	// If the operator has chosen a new home cluster, record it as the cluster that all hosts should read. Skip that if another host has
-	// already recorded it.
+	// If the operator has just chosen a new home cluster, record it as the cluster that all hosts should read. GroupCluster.Home already has
+	// its name if another host has applied the same command first, and it must not be recorded twice.
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.GroupCluster.Home {
 		t.confirmCluster()
 	}
@@ -284,8 +289,8 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	// Advance the clock if the partner's is ahead.
 	if ahead := clock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
-		// Suppose that this daemon has just started, and made a listing when its own clock showed 5 s. The first report then says that
-		// the group's clock shows 10 h. Move the listing forward with the clock, or it would look 10 h old.
+		// Suppose that this daemon has just started, and made a listing when its own clock showed 5 s. The first report then says that the
+		// group's clock shows 10 h. Move the time of the listing, and AsOf, forward with the clock, or they would look 10 h old.
 		isFirstReport := len(t.partners) == 0
 		if isFirstReport && t.listedAt > 0 {
 			t.listedAt += ahead
@@ -293,7 +298,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 		}
 	}
 	p := t.findOrAddPartner(host)
-	p.previousSums = p.State.Sums
+	p.previousSums = p.State.Sums // lets compareWith see which sums the partner has just changed
 	p.Report = r
 	t.startupCheckDone = true
 	// Each decision about the group's cluster has a higher Number than the one before. Adopt the partner's decision if it is more recent.
@@ -310,8 +315,8 @@ func (t *Tracker) evaluate(now time.Time) {
 		t.compareWith(p, t.Clock(now))
 	}
 	for _, p := range t.partners {
-		// If this host has all of the partner's changes, its state is at least as recent as the partner's, so it can adopt p.AsOf. But it may
-		// still lack a change of another partner. completeUntil then lowers the time to just before that change.
+		// If this host has all of the partner's changes, its state is at least as recent as the partner's, so its AsOf can advance to p.AsOf. If
+		// it lacks an earlier change of a third host, completeUntil returns the time just before that change instead.
 		if t.canCompare(p) && len(p.missedByBucket) == 0 {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}
@@ -382,7 +387,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
-	// Reset the backoff after a quiet time. For example, after a pause of 60 s, reset it if no listing was needed for another 60 s.
+	// Reset the backoff if no listing was needed for a while. For example, after a pause of 60 s, reset it once another 60 s have passed.
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}

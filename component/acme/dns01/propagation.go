@@ -23,7 +23,10 @@ const (
 
 // propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. A provider behind
 // acme.sh or a hook may rebuild its zones only every ten minutes, so it gets 15 minutes. RFC 2136 servers and Cloudflare publish a record
-// within seconds, so they get 3 minutes. A longer wait would only delay the edge hosts that cannot see the record at all.
+// within seconds, so they get 3 minutes.
+//
+// The timeout should be no longer than needed. Some edge hosts cannot see the record at all, and each of their orders goes on only after
+// the whole timeout.
 func propagationTimeout(settings config.ACMEDNS) time.Duration {
 	switch {
 	case settings.PropagationTimeout != 0:
@@ -87,6 +90,7 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 			pollErr = fmt.Errorf("the name server %s did not respond", server)
 		}
 	}
+	// Without an error so far, no server lacks the record. That is a success if at least one server has it.
 	if pollErr != nil || slices.Contains(statuses, present) {
 		return pollErr
 	}

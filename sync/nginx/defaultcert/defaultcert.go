@@ -58,7 +58,8 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 			}
 		}
 		return generate(files, now)
-	case now.After(pair.Leaf.NotAfter) && pair.Leaf.Subject.CommonName == CommonName: // An administrator's own certificate is kept.
+	case now.After(pair.Leaf.NotAfter) && pair.Leaf.Subject.CommonName == CommonName:
+		// The generated certificate has expired. An administrator's own certificate has another CommonName, and is kept even after it expires.
 		return generate(files, now)
 	}
 	files.NotAfter = pair.Leaf.NotAfter

@@ -16,7 +16,7 @@ import (
 
 // balancing holds the effective load-balancing and health-check settings of one upstream, and says where its endpoints come from.
 type balancing struct {
-	template model.Upstream // the settings for the proxy; the upstream's ID and Peers are filled in later
+	template model.Upstream // the upstream as the proxy will get it, but still without its ID and Peers
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	useClusterIP bool
 	reachMode    model.ReachMode    // how pods are reached, for example directly or through a NodePort
@@ -39,18 +39,20 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	for _, override := range overrides {
 		merged.apply(override)
 	}
-	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key.
+	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key. The assignment changes
+	// the cookie in merged, because cookie is a pointer.
 	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
-	// During a migration, headgate and ingress-nginx may serve side by side. SameEndpoints makes both send a client to the same endpoint.
-	// That works for cookies and plain hashes, but not if the hash picks a subset of the endpoints: ingress-nginx forms its subsets in the
-	// order of the EndpointSlices, which differs even between its own pods.
+	// During a migration, headgate and ingress-nginx may serve side by side. With the option IngressNginxHashing, both then send a client to
+	// the same endpoint (SameEndpoints). That works for cookies and for a hash that selects one endpoint. It does not work for a hash that
+	// selects a subset of the endpoints: ingress-nginx forms its subsets in the order of the EndpointSlices, which differs even between its
+	// own pods.
 	settings := &merged.template
 	hashesWithoutSubsets := len(settings.Hash) > 0 && settings.Subset == 0
 	canMatchIngressNginx := settings.Cookie != nil || hashesWithoutSubsets
 	settings.SameEndpoints = defaults.IngressNginxHashing && canMatchIngressNginx
-	if !settings.SameEndpoints {
+	if !settings.SameEndpoints { // Only matching ingress-nginx needs the binary form of the client IP.
 		settings.Hash = withTextClientIP(settings.Hash)
 	}
 	return merged
@@ -157,9 +159,9 @@ func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Eje
 	if override.EjectMaxTime > 0 {
 		ejection.Max = override.EjectMaxTime
 	}
-	// Base and Max can come from different sources, so Base may exceed Max at this point. Then the value that this override has set wins. For
-	// example, if the override sets a Base of 600 s, Max rises from 300 s to 600 s. If it sets a Max of 10 s, an inherited Base of 30 s falls
-	// to 10 s.
+	// This function runs once for each layer of settings, so Base and Max can come from different layers, and Base may exceed Max. The value
+	// that the current override has set then wins. For example, if it sets a Base of 600 s, Max rises from 300 s to 600 s. If it sets a Max of
+	// 10 s, an inherited Base of 30 s falls to 10 s.
 	if maxTime := cmp.Or(ejection.Max, defaultEjectMax); ejection.Base > maxTime {
 		if override.EjectTime > 0 {
 			ejection.Max = ejection.Base
@@ -173,9 +175,9 @@ func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Eje
 	return ejection
 }
 
-// variantName returns a hash of an object's overrides, which distinguishes its upstream from the other upstreams of the same Service.
-// The defaults and the Service's annotations are not hashed. When they change, the upstream therefore keeps its name, and the proxy
-// keeps the state of its endpoints.
+// variantName returns a hash of the balancing settings of an Ingress or route. Such an object gets its own upstream for the Service, a
+// "variant", and the hash tells the variants apart. The defaults and the Service's annotations are not hashed. When they change, the
+// upstream therefore keeps its name, and the proxy keeps the state of its endpoints.
 func variantName(override *claim.Balancing) string {
 	text, err := json.Marshal(override)
 	if err != nil {

@@ -29,7 +29,8 @@ type upstreamOutput struct {
 	overrides      *claim.Balancing // the route's own balancing settings, if they differ from the Service's
 	referenceCount int              // the number of virtual hosts that send requests to it
 	upstream       *model.Upstream
-	// backends has one element for each cluster, with all its pod endpoints. The daemon probes them to find out how they can be reached.
+	// backends has one element for each cluster, which lists the upstream's pods there. Unlike the peers, they do not go to the proxy. The
+	// daemon probes them, to find out how they can be reached.
 	backends         []*reach.Backend
 	dnsNames         []string       // DNS names to resolve
 	followedServices []snapshot.Key // the Services to which ExternalName Services have led, whether or not they exist
@@ -89,7 +90,7 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
-	// Later elements override earlier ones, so the route's own settings come last.
+	// The settings of the ExternalName Services come first, and the route's own settings last, because later elements override earlier ones.
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
@@ -121,8 +122,8 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	}
 }
 
-// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends. A backend that has not
-// changed keeps its old pointer. So in the second loop, a pointer that out.backends lacks is a new or changed backend.
+// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends. The first loop puts the old
+// pointer of each unchanged backend into next. The second loop can therefore recognize a new or changed backend by its pointer.
 func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 	for _, old := range out.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
@@ -143,7 +144,7 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 type upstreamBuild struct {
 	*Stage
 	cluster          clusterIndex      // the cluster whose endpoints are read
-	service          *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
+	service          *snapshot.Service // nil if the Service is gone or may not be used
 	ref              Ref
 	balancing        balancing
 	id               model.UpstreamID
@@ -203,8 +204,9 @@ func (u *upstreamBuild) usesClusterIP() bool {
 	return u.balancing.useClusterIP
 }
 
-// addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
-// or if it does not respond, which is common on a host that is not a node.
+// addClusterIP adds the Service's cluster IP as a peer. The caller also adds the endpoints, as a fallback for a cluster IP that does not
+// respond, which is common on a host that is not a node. If the Service has no usable cluster IP, only the endpoints are used, as in
+// ingress-nginx.
 func (u *upstreamBuild) addClusterIP() {
 	setting := "service-upstream" // names the setting that asks for the cluster IP, for the messages below
 	if u.balancing.reachMode == model.ReachService {
@@ -269,8 +271,9 @@ func (u *upstreamBuild) addEndpointSlices() {
 	u.choosePeers(port) // Decides between pod IPs and NodePorts.
 }
 
-// endpointSlices returns the slices of the Service. The administrator can apply a Service and its slices directly to the edge hosts
-// with `headgate apply`. Slices from the cluster are then ignored, so that tenants cannot add endpoints to that Service.
+// endpointSlices returns the slices of the Service. The administrator can apply a Service directly to the edge hosts with `headgate apply`.
+// If the Service has slices that were applied in the same way, the slices from the cluster are ignored, so that tenants cannot add
+// endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slicesByService[u.ref.Service]
 	if !u.ref.isAppliedService() {
@@ -313,7 +316,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	})
 }
 
-// Refusals collects addresses that the deny-list refuses.
+// Refusals collects the addresses that must not get traffic, such as the API server's, with the reason for each.
 type Refusals map[netip.Addr]reach.Reason
 
 // Message lists the first few addresses with their reasons. It is "" if none was refused.

@@ -34,8 +34,9 @@ func (u *upstreamBuild) clustersServingNamespace() []*snapshot.Cluster {
 
 // whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// Read the Service's own annotation as raw text, and treat any value but "all" as an opt-out. The parsed settings are not enough here.
-	// After a typo in this or another annotation, the parser discards them, and that must not start sending traffic to other clusters.
+	// The annotation is read twice: as raw text from the Service, and from the parsed settings. The raw text is a safety net. A typo in any
+	// annotation makes the parser discard them all, and that must not start sending traffic to other clusters. So any raw value but "all"
+	// counts as an opt-out.
 	value, isAnnotated := u.service.Annotations[clustersAnnotation]
 	serviceOptsOut := isAnnotated && value != string(claim.AllClusters)
 	serviceOptsIn := isAnnotated && value == string(claim.AllClusters)
@@ -61,7 +62,7 @@ func (u *upstreamBuild) isCalledByFilters() bool {
 	if u.callerCountByService[u.service.Key] > 0 {
 		return true
 	}
-	// The upstream may have been requested for an ExternalName Service that points to u.service. Filters may use that name too.
+	// u.service may be the target of an ExternalName Service, for which the upstream was requested. Filters may call it by that name too.
 	requestedService := u.upstreams[u.id].ref.Service
 	return u.callerCountByService[requestedService] > 0
 }
@@ -87,8 +88,8 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		parts[i] = u.buildPart(c)
 		u.mergePart(parts[i], uint8(i), share) // The index fits, because there are at most eight clusters.
 	}
-	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so put the peers of the
-	// cluster with the higher weight first.
+	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so sort the peers by
+	// descending precedence of their cluster. p.Cluster is an index into clusters.Shares.
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
@@ -102,9 +103,9 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 	u.balancing.template.Check = commonHealthCheck(parts)
 }
 
-// precedence ranks clusters by weight. A standby cluster gets traffic only if the weighted clusters fail, so it ranks above weight 0, and
-// below any positive weight. The weights are doubled to leave a gap for that rank: weight 0 has rank 0, a standby has rank 1, and weight 1
-// has rank 2.
+// precedence ranks a cluster by how much traffic it gets. A standby cluster gets traffic only if the weighted clusters fail, so it ranks
+// between the weights 0 and 1. Doubling the weights makes room for that: weight 0 has rank 0, a standby has rank 1, and weight 1 has rank
+// 2.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
 		return 1
@@ -117,7 +118,7 @@ func precedence(share model.ClusterShare) int {
 func (u *upstreamBuild) addHomePeersOnly(servingClusters []*snapshot.Cluster, why string) {
 	for _, c := range servingClusters {
 		if !c.Home {
-			// Take only the part's backends, which the daemon probes. Leave out its peers, which would get traffic.
+			// A part has two results. Its backends list the pods for the daemon to probe, and its peers would get traffic. Take only the former.
 			u.backends = append(u.backends, u.buildPart(c).backends...)
 		}
 	}

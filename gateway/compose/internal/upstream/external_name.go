@@ -27,7 +27,8 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 
 // followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS cannot
 // resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream keeps its ID, so
-// its peers still count towards the limit of the namespace blog. If the target may not be used, u.service becomes nil.
+// its peers still count towards the peer quota of the namespace blog. If the target may not be used, u.service becomes nil, and the
+// upstream gets no peers.
 func (u *upstreamBuild) followAliases() {
 	if u.ref.isForURL() { // The upstream stands for the host of a URL, such as an auth-url, and not for a Service.
 		return
@@ -48,7 +49,7 @@ func (u *upstreamBuild) followAliases() {
 		u.followedServices = append(u.followedServices, key) // Rebuild when the target changes or appears.
 		target := u.Inputs.Services[key]
 		if target == nil {
-			return // The name is then resolved through DNS, and addExternalNamePeers reports the failure.
+			return // u.service stays the alias. Its name is then looked up in DNS, and addExternalNamePeers reports the failure.
 		}
 		u.keepResolvingIfAmbiguous(name)
 		port, reason, why := u.checkAliasTarget(target)
@@ -79,8 +80,8 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	// Rebuild the upstream when the ReferenceGrants of the target's namespace change. The build tracks these grants as if they were a Service,
-	// under the key that KeyOfGrants returns.
+	// Rebuild the upstream when the ReferenceGrants of the target's namespace change. To reuse the tracking of Services for that, KeyOfGrants
+	// returns a made-up Service key that stands for these grants.
 	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace))
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
@@ -91,8 +92,8 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	return false
 }
 
-// checkAliasTarget returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
-// the message of a problem. The reason code has no meaning if the message is "".
+// checkAliasTarget returns the port to use on the Service that an alias points to. If that Service cannot be used, the third result is the
+// message of a problem, and the second is its reason code. Ignore the reason code if the message is "".
 func (u *upstreamBuild) checkAliasTarget(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliasSettings) == snapshot.MaxAliases { // The list has one entry for each alias that has been followed.
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
@@ -173,9 +174,10 @@ func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16)
 		if !u.ref.acceptsFamily(address) { // A TCP or UDP upstream may be limited to IPv4 or IPv6.
 			continue
 		}
-		// This gateway's own addresses are normally denied. But an upstream for a URL may be allowed to point back at the gateway. Then two kinds
-		// of address are exempt: an address at which clients reach the gateway (IsEdge), and an IP address that is written as the URL's host. The
-		// latter is the address of a listener, and is allowed even if it is a loopback address.
+		// The gateway's own addresses are normally denied. But a URL, such as an auth-url, may be allowed to point back at the gateway. Two kinds
+		// of address are then accepted even if they are denied:
+		//   - an address at which clients reach the gateway (IsEdge);
+		//   - the URL's host itself, if that is an IP address. It is then the address of a listener, and may even be a loopback address.
 		isOwnGateway := false
 		if u.ref.MayPointToGateway {
 			urlHost := u.ref.Service.Name // An upstream for a URL stores the URL's host in place of a Service's name.

@@ -20,14 +20,14 @@ const (
 	settingsBytes = 64 << 10
 )
 
-// peerQuota tracks the total number of peers, and the limits for namespaces that exceed their fair share.
+// peerQuota limits the total number of peers. An upstream's "demand" is the number of peers that it would have without that limit.
 type peerQuota struct {
 	totalDemand    int64
-	maxPerUpstream map[string]int64 // by namespace; no entry means no limit
-	demandChanged  bool
+	maxPerUpstream map[string]int64 // by namespace, the most peers that each of its upstreams may have; no entry means no limit
+	demandChanged  bool             // totalDemand has changed since maxPerUpstream was computed
 }
 
-// setDemand sets the number of peers that an upstream asks for, and updates the total.
+// setDemand records the demand of the upstream that out describes, and updates the total.
 func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 	if change := int64(peers - out.requestedPeers); change != 0 {
 		p.totalDemand += change
@@ -46,9 +46,8 @@ func (st *Stage) enforcePeerQuota() {
 	if !quota.demandChanged {
 		return
 	}
-	// No single namespace may use more than MaxPerOwner, which is 15/16 of the capacity. If all namespaces together stay within that amount,
-	// none needs a limit. So there is nothing to do, unless an earlier limit must be lifted. demandChanged stays set, and the next call
-	// repeats this cheap check.
+	// This is a shortcut. ShareLimit never limits a namespace while the total demand is at most MaxPerOwner, which is 15/16 of the capacity.
+	// So there is nothing to do then, unless an earlier limit must be lifted. demandChanged stays set, because this check is cheap to repeat.
 	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
@@ -67,6 +66,7 @@ func (st *Stage) enforcePeerQuota() {
 			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], limitPerNamespace))
 		}
 	}
+	// Rebuild the upstreams whose limit has changed, so that limitPeers applies the new one.
 	for id, out := range st.upstreams {
 		if namespace := out.ref.Service.Namespace; newLimits[namespace] != quota.maxPerUpstream[namespace] {
 			st.dirtyUpstreams[id] = struct{}{}
@@ -76,7 +76,8 @@ func (st *Stage) enforcePeerQuota() {
 	st.rebuildDirty() // Rebuilding does not change the demand, so one pass is enough.
 }
 
-// limitPeers drops the peers that exceed the quota or the record size: first the draining peers, then those with the highest addresses.
+// limitPeers drops peers from next, the upstream that is being built, until it fits both its namespace's quota and one record. It first
+// drops the draining peers, and then those with the highest addresses.
 func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	total := len(next.Peers)
 	limit := total
@@ -92,7 +93,7 @@ func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	next.Peers = next.Peers[:limit:limit]
 	// Sort the remaining peers by address again.
 	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
-	if limit == total || u.service == nil {
+	if limit == total || u.service == nil { // Either nothing was dropped, or the Service is gone and cannot get a warning.
 		return
 	}
 	u.problems = append(u.problems, problem.Problem{

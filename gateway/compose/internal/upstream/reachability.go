@@ -14,8 +14,8 @@ import (
 )
 
 // SetReachability sets the table that says in which way this host reaches the pods of each node, for example over an IP route or through a
-// NodePort. It also reports nodeProblems as warnings about the Nodes. It marks the affected upstreams for rebuilding, and returns whether
-// the next build may have another result.
+// NodePort. It marks the affected upstreams for rebuilding, and reports nodeProblems as warnings about the Nodes. It returns true if a new
+// build is needed, because the table or the problems have changed.
 func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Problem) bool {
 	var problems []problem.Problem
 	for _, p := range nodeProblems {
@@ -31,7 +31,7 @@ func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Proble
 	if table == st.Reachability {
 		return st.AllProblems.Changed()
 	}
-	isAffectedByChange := table.Affects(st.Reachability)
+	isAffectedByChange := table.Affects(st.Reachability) // compares the new table with the previous one
 	for backend := range st.backendList.All() {
 		if isAffectedByChange(backend) {
 			st.dirtyUpstreams[backend.Upstream] = struct{}{}
@@ -44,9 +44,11 @@ func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Proble
 // choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts. For example, the
 // pod 10.244.1.7:8080 is a peer while this host reaches the pods of its node. Otherwise the node's NodePort takes its place.
 //
-// u is the state while one upstream (a Service port) is built, and u.balancing.template collects the upstream's settings. Users can
-// override the choice by setting a mode, such as "nodeport", in the annotation headgate.io/reach. u.viaClusterIP is set if the traffic goes
-// to the Service's cluster IP. The peers that are chosen here are then only a fallback.
+// u is the state while one upstream (a Service port) is built, and u.balancing.template collects the upstream's settings. Package reach
+// makes the choice. Its input is a reach.Backend, which holds the pods of this Service port in one cluster. Users can override the choice
+// with a mode, such as "nodeport", in the annotation headgate.io/reach.
+//
+// u.viaClusterIP is set if the traffic goes to the Service's cluster IP. The peers that are chosen here are then only a fallback.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
@@ -54,7 +56,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// the traffic to the cluster IP.
 	wantsClusterIP := u.viaClusterIP && backend.Mode == model.ReachService
 	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !wantsClusterIP
-	u.backends = append(u.backends, backend)
+	u.backends = append(u.backends, backend) // The daemon later plans a network path to these pods.
 	choice := u.Reachability.Choose(backend)
 	u.unreachable = choice.AllDown // The probes of all peers fail.
 	added := u.addChosenPeers(backend, choice.Peers)
@@ -70,8 +72,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 // addedPeers summarizes how the peers that addChosenPeers has added are reached.
 type addedPeers struct {
 	nodePortCount int
-	// hasIndirect is set if some peer has another method than reach.WayDirect, for example a NodePort or an IP route via its node. WayDirect
-	// means that headgate neither routes nor probes the address, as for a pod in the host network.
+	// hasIndirect is set if headgate routes or probes the path to some peer, as it does for a NodePort or for an IP route via a node. The
+	// opposite is reach.WayDirect, which leaves the address to the kernel's routing, as for a pod in the host network.
 	hasIndirect bool
 }
 
@@ -80,7 +82,7 @@ func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Pee
 	u.peers = slices.Grow(u.peers, len(peers))
 	for _, p := range peers {
 		if p.Way == reach.WayNodePort {
-			if u.DeniedAddresses.WhyEndpointRefused(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
+			if u.DeniedAddresses.WhyEndpointRefused(p.Address) == reach.Gateway { // The address is the gateway's own, so it would cause a loop.
 				continue
 			}
 			added.nodePortCount++
@@ -89,8 +91,8 @@ func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Pee
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.onlyPodByNodePort, p.Address, p.OnlyPod)
 		}
-		// For a UDP pod that is reached without a NodePort, record the NodePort of its node. UDP flows that began through that NodePort can then
-		// be kept.
+		// A UDP flow may have begun through a NodePort before its pod became directly reachable. Record which NodePort belongs to the pod, so
+		// that such flows can be kept.
 		if backend.UDP {
 			if nodePort, found := u.Reachability.BypassedNodePort(backend, p); found {
 				collection.Store(&u.nodePortByUDPPod, p.Address, nodePort)
@@ -111,8 +113,8 @@ func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added adde
 	if added.nodePortCount > 0 || clusterIPHasFallback {
 		return true
 	}
-	// Packets can also get lost on a route via a node, so use the short timeout there too. The exception is an upstream with sticky sessions,
-	// where one lost SYN must not move a session to another pod.
+	// Packets can also get lost on the other paths that headgate manages, such as a route via a node, so use the short timeout there too. The
+	// exception is an upstream with sticky sessions, where one lost SYN must not move a session to another pod.
 	settings := &u.balancing.template
 	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
 	return added.hasIndirect && !hasStickySessions
@@ -138,8 +140,8 @@ func (u *upstreamBuild) adaptHealthCheck(choice reach.Choice, added addedPeers) 
 	}
 }
 
-// backendSettingsOf describes a Service port for package reach, which decides how its pods are reached.
-// If the Service has no NodePort, it uses that of its companion, a Service that headgate creates for this purpose.
+// backendSettingsOf describes a Service port for package reach, which decides how its pods are reached. If the port has no NodePort, the
+// result has the NodePort of the Service's companion, if there is one.
 func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.BackendSettings {
 	service := u.service
 	settings := reach.BackendSettings{
@@ -159,12 +161,13 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 	return settings
 }
 
-// reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
+// reportReachability reports the pods that this host cannot reach. If there are none, it reports a Service that asks for the mode
+// "nodeport" although no NodePort can be used.
 func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePortCount int) {
 	service := problem.ObjectOf("Service", &u.service.Meta)
 	if len(choice.UnreachedNodes) > 0 {
 		unreachable := problem.New(service, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
-		if !choice.AllDown {
+		if !choice.AllDown { // Some pods are still reachable.
 			unreachable = unreachable.AsWarning()
 		}
 		u.problems = append(u.problems, unreachable)
