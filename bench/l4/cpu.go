@@ -124,9 +124,11 @@ const withoutIdleSuffix, withoutIdleTitle = "_less_idle", "the same, less idle C
 // usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
 type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
 
-// withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. The CPU time that the forwarder has used beyond its
-// idle usage is averaged over all samples. That work comes in bursts, so it falls into only a few samples, and the median in the report
-// would otherwise ignore it.
+// withoutIdle returns the CPU time of each sample, minus what the VIP process would have used without traffic. idleShare is that idle
+// usage, as a fraction of one core.
+//
+// The VIP process does its real work in bursts, which fall into only a few samples, so the median in the report would miss it. Each sample
+// therefore gets the average of that work instead of its own value.
 func withoutIdle(samples []usage, idleShare float64) (added []float64) {
 	var totalAboveIdle float64
 	for _, u := range samples {

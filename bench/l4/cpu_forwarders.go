@@ -70,8 +70,8 @@ func (l *cpuLab) startForwarders() []forwarder {
 
 const servicePort = 5432
 
-// These are the last octets of the three service addresses that are not a host's own address: those of the pair's two services, and that of
-// minimalDSRCommand. All other forwarders listen on their host's address.
+// Most forwarders listen on their host's own address. Three need a separate service address, and these are its last octets: the two
+// services of startPair, and the forwarder of minimalDSRCommand.
 const pairNATOctet, pairDSROctet, minimalDSROctet = 120, 121, 122
 
 // pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
@@ -88,7 +88,8 @@ func (l *cpuLab) startPair() []forwarder {
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(withDSR.Address.Addr(), 32))
 	l.edge.Serve(l, withNAT, withDSR)
 	l.edge.MoveAllVIPs(l, owner)
-	isDSRReady := func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready } // Verdicts has the state of DSR for each service.
+	// Verdicts says for each service whether direct server return is ready for use.
+	isDSRReady := func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready }
 	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", isDSRReady)
 	return []forwarder{
 		{key: "kernel", name: "headgate, kernel", address: withNAT.Address, pids: []int{owner.PID()}},

@@ -23,7 +23,8 @@ import (
 func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
-		// Compute the configuration that would result if this key won. noneSetByAdmin lets the key overwrite every setting.
+		// A key counts as overridden only if it would change a setting that headgate.yaml sets. To find out, apply the key to a copy of the
+		// configuration, and pretend with noneSetByAdmin that headgate.yaml sets nothing.
 		ifApplied := r.fileConfig
 		overridden := false
 		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
@@ -114,8 +115,9 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+		// Source is the snippet's key. The first case skips a snippet that comes from headgate.yaml, and not from the ConfigMap.
 		switch {
-		case !slices.Contains(r.Applied, finding.Source): // Source is the snippet's key. Skip a snippet that does not come from the ConfigMap.
+		case !slices.Contains(r.Applied, finding.Source):
 		case finding.FailsClosed:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:

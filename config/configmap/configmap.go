@@ -29,9 +29,10 @@ type Result struct {
 	Problems []problem.Problem
 	// AppliedToClass is like Applied, for each Ingress class that has its own ConfigMap.
 	AppliedToClass map[string][]string
-	// UnknownConfigMap names a ConfigMap that is missing or unreadable, and has never been read. Config may then lack access restrictions.
+	// UnknownConfigMap names a ConfigMap whose content is unknown: it is missing or unreadable, and has never been read. Config then lacks any
+	// access restrictions that the ConfigMap sets.
 	UnknownConfigMap string
-	// Unknown says why that ConfigMap cannot be used.
+	// Unknown says why the content of UnknownConfigMap is unknown, for example "it does not exist", and what to do.
 	Unknown string
 
 	object problem.Object // the ConfigMap to which problems are attributed
@@ -160,9 +161,9 @@ func (r *applier) read(name snapshot.Key, verify Verify) {
 	r.checkSnippets()            // about the nginx directives in snippets that headgate cannot translate
 }
 
-// withDraftRestrictions returns the ConfigMap's data. If the ConfigMap comes from a manifest whose newest version is invalid, found is the
-// last good version, and found.Draft has the readable parts of the invalid version. The draft's access restrictions are then added to the
-// data, so that a typo elsewhere in the manifest cannot suppress a new restriction.
+// withDraftRestrictions returns the data to apply. That is simply found.Data, unless the ConfigMap comes from a manifest whose newest
+// version is invalid. In that case, found is the last good version, and found.Draft has the readable parts of the invalid version. The
+// draft's access restrictions then override found.Data, so that a typo elsewhere in the manifest cannot suppress a new restriction.
 func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]string {
 	draft, has := found.Draft.(*snapshot.ConfigMap)
 	if !has {
@@ -232,9 +233,9 @@ func (r *applier) acceptEntry(name, value string) {
 	if err == nil {
 		err = key.validate(value)
 	}
-	// A snippet of nginx configuration that headgate cannot translate can make all paths fail closed. If the previous version of the snippet
-	// did not do that, treat the new version as invalid, so that the previous one stays in effect. The check passes for keys that are no
-	// snippets.
+	// A snippet of nginx configuration can be valid, and still make all paths fail closed because headgate cannot translate it. One such edit
+	// must not take down a working gateway. So if the previous snippet kept the paths open, the new one counts as invalid, and the previous
+	// one stays in effect. For a key that is not a snippet, checkSnippetKeepsPathsOpen always returns nil.
 	previous, hasPrevious := r.lastGood.Values[name]
 	if err == nil && hasPrevious {
 		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.lastGood.Values) == nil
@@ -256,7 +257,8 @@ func (r *applier) acceptEntry(name, value string) {
 func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies" // the end of the message; it stays if no case below matches
-	// For a key in Broken, the stored value is only the valid part of an invalid list, so it does not count as a last good value.
+	// Broken lists the access restrictions that had no last good value. For such a list, the last case below has stored the valid entries of
+	// an invalid value, and those do not count as a last good value.
 	last, found := r.lastGood.Values[key.Name]
 	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
 	switch {
@@ -265,7 +267,7 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 	case hasLastGood && check(last) == nil:
 		r.Kept.Values[key.Name] = last
 		meanwhile = "its last good value applies"
-	// A snippet that passes headgate's own validation was rejected only by nginx. replaceRejectedValues stores it again afterwards.
+	// Only nginx has rejected this snippet. Dropping it would also drop its access restrictions, so replaceRejectedValues puts it back.
 	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
 		meanwhile = "each Ingress keeps its last good version, or answers 503"
 	case key.restriction == authentication:
@@ -322,7 +324,8 @@ func (r *applier) overlay(k Kept) config.Config {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		_ = r.keys[name].applyTo(&c, values, r.fileConfig.IsSetByAdmin) // the values were validated earlier
 	}
-	// Global authentication fails closed if one of its keys is invalid, provided that a URL is set or the URL itself is the invalid key.
+	// If a key of global authentication is invalid, the paths that need that authentication fail closed. But without global-auth-url,
+	// authentication is not in use, and a mistake in one of its other keys closes nothing.
 	for _, name := range k.Broken {
 		if key := r.keys[name]; key.restriction == authentication && !r.fileConfig.IsSetByAdmin(key.Settings[0]) {
 			if c.GlobalAuth.URL != "" || name == globalAuthURL {

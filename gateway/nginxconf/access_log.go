@@ -1,7 +1,8 @@
 package nginxconf
 
 // writeAccessLog configures the access log in ingress-nginx's format, in JSON, or in a custom format. The built-in formats omit the query
-// of the request and of the referer, because queries carry tokens and personal data. A route can opt out by setting $headgate_log to 0.
+// of the request and of the referer, because queries carry tokens and personal data. A request is not logged at all if Lua sets
+// $headgate_log to 0. Lua also sets $headgate_reason, which says why a request has failed, such as "no-route".
 func (c conf) writeAccessLog(w *writer) {
 	if !c.hasAccessLog {
 		w.lines("access_log off;", "")

@@ -57,11 +57,10 @@ func (c conf) writeExplainServers(w *writer) {
 	}, "server")
 }
 
-// writeExplainClientIP makes nginx see the simulated client IP. There are two cases:
-//   - Usually, nginx takes the client IP from the PROXY protocol header.
-//   - If the real listeners take the client IP from X-Forwarded-For, `headgate explain` appends the simulated IP to that header. The server
+// writeExplainClientIP makes nginx see the simulated client IP. Usually, nginx takes that IP from the PROXY protocol header.
 //
-//     then inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
+// If the real listeners take the client IP from X-Forwarded-For, the simulation must do so too. `headgate explain` then appends the
+// simulated IP to that header. The server inherits real_ip_header from the http block, and trusts the same proxies as a real listener.
 func (c conf) writeExplainClientIP(w *writer) {
 	if c.addressFromForwardedFor() {
 		for _, p := range c.settings.TrustedProxies {

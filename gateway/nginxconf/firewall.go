@@ -45,8 +45,10 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	if settings.TransactionID == "" {
 		return f, nil
 	}
-	// The transaction ID is a template, such as "${host}-${request_id}". Two of its variables have other names in our nginx.conf: $hg_id is
-	// the generated request ID, and $headgate_request_id is the client's X-Request-ID, or else the generated ID.
+	// The transaction ID is a template, such as "${host}-${request_id}". Two of the variables that users may write have other names in our
+	// nginx.conf:
+	//   - $request_id becomes $hg_id, the generated request ID.
+	//   - $req_id becomes $headgate_request_id, which is the client's X-Request-ID, or else the generated ID.
 	id, err := model.ParseTransactionID(string(settings.TransactionID))
 	renameVariables := strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}")
 	f.transactionID = name(renameVariables.Replace(string(id)))

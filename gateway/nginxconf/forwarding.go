@@ -24,9 +24,11 @@ func (c conf) writeForwardingSettings(w *writer) {
 		trusted = append(trusted, name(network.Masked().String()))
 	}
 	assignNames(w, "trusted_proxies", trusted)
-	if c.trustsProxies() { // a trusted proxy may supply the client's scheme, host or port
+	// With `trusts`, Lua keeps the forwarding headers of each request for which $headgate_trusted is 1.
+	if c.trustsProxies() {
 		w.lines("trusts = true,")
 	}
+	// A proxy that is trusted only for the PROXY protocol sets `trusts` too. `trusts_headers` says that its HTTP headers are also trusted.
 	if c.trustsProxies() && c.settings.UseForwardedHeaders {
 		w.lines("trusts_headers = true,")
 	}
@@ -64,11 +66,12 @@ func (c conf) clientPort(l model.Listener) number {
 }
 
 // declareForwardedPort declares $headgate_port, the client's port as reported to backends. Behind a trusted proxy, it comes from
-// X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
+// X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto. Without such headers, it is
+// $headgate_own_port, the port that the client has used to reach this gateway.
 func (c conf) declareForwardedPort(w *writer) {
-	// The first map turns a listener's scheme and port, such as "https8443", into the port that clients use. It is the fallback if no proxy
-	// supplies a port. listenerPortVariable is normally $headgate_own_port. With the PROXY protocol, it is an intermediate variable, from
-	// which another map derives $headgate_own_port.
+	// The first map applies clientPort. It turns a listener's scheme and port, such as "https8443", into the published port, such as 443.
+	// Normally the result is $headgate_own_port. With the PROXY protocol, the load balancer may report another port, so the result goes into
+	// an intermediate variable, and declareTrustVariables chooses between the two.
 	//
 	// w.block takes the body of the map first, and its first line last.
 	w.block(func() {

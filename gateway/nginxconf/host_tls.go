@@ -38,7 +38,7 @@ type serverKey struct {
 }
 
 type tlsServer struct {
-	*model.TLSServer      // List is its OpenSSL cipher list, and ClientOrder prefers the client's order of ciphers
+	*model.TLSServer      // its field List is the OpenSSL cipher list, and ClientOrder makes nginx prefer the client's order of ciphers
 	ca, crl          path // the files with the client CAs and with the certificate revocation list
 }
 
@@ -93,8 +93,8 @@ func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
 		hostAndClass := host.In(h.Class).Text() // such as "pay.test", or "pay.test/@internal" for a host of an Ingress class
 		t.hosts[server] = append(t.hosts[server], host)
 		t.authorities = append(t.authorities, name(hostAndClass+"="+h.Authority))
-		// The suffix must change whenever it changes which clients are verified. So hash each host that has a CA. If there are wildcards, also
-		// hash the hosts without a CA: if *.a.test verifies clients, an entry for www.a.test exempts that name.
+		// The suffix must change whenever the set of hosts that verify clients changes. So hash each host that has a CA. If there are wildcards,
+		// a host without a CA matters too: if *.a.test verifies clients, an entry for www.a.test turns verification off for that name.
 		if h.Authority != "" || hasWildcardHost {
 			hashInput = fmt.Appendf(hashInput, "%s %s\n", hostAndClass, h.Server)
 		}
@@ -211,10 +211,11 @@ func (s tlsServer) writeHandshakeSettings(w *writer) {
 	// With optional_no_ca, nginx accepts a client without a trusted certificate, and leaves the decision to the route. 495 is nginx's
 	// internal status for a certificate that it rejects nevertheless.
 	//
-	// A resumed session skips verification, so a client must not resume a session from a.test on b.test. To prevent that, this server stores
-	// its sessions in tickets:
-	//   - Older nginx versions resume every session in the default server. That server accepts no tickets, which forces a full handshake.
-	//   - Newer versions resume the session, and Lua then rejects a request for another hostname with 421.
+	// A resumed session skips verification, so a session that a client has established with a.test must not give it access to b.test. This
+	// server therefore turns session tickets on. What then happens if the client presents its ticket to b.test depends on nginx:
+	//   - Older versions try to resume every session in the default server. That server accepts no tickets, so the client must do a full
+	//     handshake.
+	//   - Newer versions do resume the session. Lua notices the different hostname, and rejects the request with 421.
 	w.lines(
 		"# nginx verifies; each route decides what it accepts.",
 		"ssl_verify_client optional_no_ca;",

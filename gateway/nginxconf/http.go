@@ -130,9 +130,9 @@ func (c conf) writeGlobalCompression(w *writer) {
 	}
 }
 
-// tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, but with AES-128 first, as in our TLS 1.2 list. OpenSSL prefers AES-256,
-// which takes more CPU time. If a cipher list is configured, we keep OpenSSL's order, because the administrator may rely on it.
-// An ssl_conf_command in an included file comes later in nginx.conf, and overrides this order.
+// tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, reordered to put AES-128 first, as in our TLS 1.2 list. OpenSSL prefers AES-256,
+// which takes more CPU time. This order is used only if no cipher list is configured, because an administrator who has chosen ciphers may
+// rely on OpenSSL's order. An ssl_conf_command in an included file comes later in nginx.conf, and overrides this order.
 const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
 // hasCipherList reports whether a cipher list is configured, either globally or for a single virtual host. A single host's list counts
@@ -165,8 +165,8 @@ func (c conf) writeTLSSettings(w *writer) {
 	w.lines("")
 }
 
-// noKeepalive disables keepalive for an upstream, which nginx enables by default since 1.29.7. It allows one request per connection,
-// because older versions reject the more obvious "keepalive 0".
+// noKeepalive turns keepalive off in an upstream block; nginx 1.29.7 and later have it on by default. The obvious "keepalive 0" is rejected
+// by older versions, so this directive limits each connection to one request instead.
 const noKeepalive = literal("keepalive_requests 1;")
 
 // writeKeepalive configures the reuse of backend connections in an upstream block.

@@ -109,8 +109,8 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	c.writeCacheSettings(w)
 	c.writeConcurrencyLimitSettings(w)
 	c.writeUploadSettings(w)
-	// By default, Lua does not retry a request of a Gateway API route after a read timeout. If the administrator has configured the retry
-	// conditions, this flag makes Lua follow those instead.
+	// By default, Lua does not retry a request of a Gateway API route after a read timeout. If the administrator has configured when to retry,
+	// custom_retries makes Lua apply those conditions to Gateway API routes too.
 	if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
 		w.lines("custom_retries = true,")
 	}
@@ -139,8 +139,8 @@ func (c conf) writeLuaNameLists(w *writer) {
 			profilesWithOwnHeaders = append(profilesWithOwnHeaders, name(p.Name()))
 		}
 	}
-	// Write the name of the profile that differs from the default profile only in running filters. For a route with that profile, Lua can
-	// often run the filters without an internal redirect.
+	// Many routes have a profile that equals the default one, except that it runs filters. Tell Lua the name of that profile, because for such
+	// a route it can often run the filters in the default location, and save the internal redirect.
 	c.writePlainFilterProfile(w)
 	assignNames(w, "streaming", streamingProfiles)
 	assignNames(w, "own_headers", profilesWithOwnHeaders)

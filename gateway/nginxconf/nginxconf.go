@@ -41,14 +41,14 @@ type Config struct {
 	HostTLS model.HostTLS `json:"HostTLS"`
 	// Files are the certificates and includes that Text references, sorted by path.
 	Files []File `json:"Files"`
-	// Refused maps the name of each profile, or the ID of each server block in HostTLS, that could not be written to the reason. The reason is
-	// that something it references is missing or invalid. For a correctly built model, Refused is empty.
+	// Refused lists what was left out of Text because something that it references is missing or invalid. The key is the name of a profile or
+	// the ID of a server block in HostTLS, and the value is the reason. For a correctly built model, Refused is empty.
 	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string `json:"Listeners"`
 	// LogPhase reports that Lua runs at the end of each request (see Model.NeedsLogPhase).
 	LogPhase bool `json:"LogPhase"`
-	// Passthrough reports that the proxy can hand TLS connections to the stream process.
+	// Passthrough reports that Lua inspects each TLS ClientHello, which it needs for handing connections to the stream process.
 	Passthrough bool `json:"Passthrough"`
 	// Limited reports that the proxy has the locations and pools for upstreams with concurrency limits.
 	Limited bool `json:"Limited,omitzero"`
@@ -126,8 +126,8 @@ func effectiveListeners(m *model.Model, layout Layout) []model.Listener {
 	return listeners
 }
 
-// chooseOptionalParts decides which optional parts nginx.conf gets. A part is written if the model needs it, or if a Keep field of the
-// layout says that the running nginx already has it.
+// chooseOptionalParts decides which optional parts nginx.conf gets. A part is written if the model needs it. It is also written if a Keep
+// field of the layout asks for it, because the old routes, which stay active until the next push, may still need it.
 func (c *conf) chooseOptionalParts(m *model.Model, layout Layout) {
 	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
 	needsLogPhase := m.NeedsLogPhase() || responsesUseDisk || c.hasAccessLog
@@ -184,8 +184,8 @@ func (c conf) hashGlobalSettings() string {
 	c.passthrough = false
 	// Replace the real listeners by one dummy of each scheme, so that the hash still covers the directives that all server blocks have.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
-	// Use fixed values for the folder and the version of the Lua code, and for the size of the shared memory that holds the routes. A change
-	// of these must not change the hash.
+	// gateway/plan also has separate checks for the version of the Lua code, and for the size of the shared memory that holds the routes. Use
+	// fixed values for both, and for the Lua folder, so that they do not affect the hash.
 	c.luaDir = path{"/lua"}
 	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes

@@ -23,8 +23,8 @@ type profile struct {
 	resolvedIdentity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
 	resolvedFastCGI  fastcgi
 	firewall         *firewall // ModSecurity; nil: requests are not inspected
-	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it.
-	// The variant is written from a copy of the profile, and the following fields are set only in such a copy.
+	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it. To write a variant,
+	// its writer copies the profile and sets the following fields. In the original profile, they are zero.
 	forConcurrencyLimits bool
 	uploadCopy           uploadCopy // which of the variants for uploads this is, or ""
 	copyOf               string     // in a variant for uploads: the name of the original profile
@@ -191,8 +191,8 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "proxy", p)
 	writeIgnoreClientAbort(w, "proxy", p)
-	// The Lua router sets $hg_pool to the name of an upstream block. To keep nginx from normalizing the request's path, it may also
-	// append the exact path and query.
+	// The Lua router sets $hg_pool to the name of an upstream block. It may append the exact path and query, as in "00_http/a%2Fb?x=1", so
+	// that nginx does not send the normalized path.
 	if p.Protocol != model.ProtocolHTTPS {
 		w.lines("proxy_pass http://$hg_pool;")
 		return
@@ -253,7 +253,8 @@ func writeDefaultTimeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
 
-// These are the default sizes. A location does not need to repeat a default that the http block already sets.
+// These sizes apply if a profile sets none. Where the http block or nginx itself already has the same default, a location omits the
+// directive.
 const (
 	defaultBufferKiB = number(model.DefaultBufferKiB)
 	defaultBuffers   = number(4)
@@ -290,7 +291,8 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 		tempFileMiB = max(tempFileMiB, twoBuffersMiB)
 		w.directive(module+"_max_temp_file_size", join{tempFileMiB, literal("m")})
 	} else if p.MaxTempFile < 0 || module != "proxy" {
-		// The user has disabled temporary files with a negative size, or this is FastCGI, for which the http block does not disable them.
+		// Disable temporary files explicitly in two cases: the user has asked for that with a negative size, or the module is FastCGI. The http
+		// block disables them only for the proxy module.
 		w.lines(module + "_max_temp_file_size 0;")
 	}
 }
@@ -345,8 +347,8 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	} else {
 		writeMaxBodySize(w, p.BodyClass)
 	}
-	// A client may pause in a streamed body, such as a gRPC stream, for p.BodyMinutes, and always for at least a minute. Override the global
-	// timeout if it is shorter than that, unless an nginx snippet sets its own timeout.
+	// A streamed body, such as a gRPC stream, may have long pauses. Allow a pause of p.BodyMinutes, but of at least one minute. The directive
+	// is needed only if the global timeout is shorter. If the Ingress's nginx snippet sets its own timeout, that one wins.
 	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
 	snippetSetsTimeout := p.Tuning.BodySeconds != 0
 	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {

@@ -7,7 +7,8 @@ import "strings"
 //
 // The types prefix, name and literal mark the argument of a directive as a CIDR, a validated word, or constant text.
 
-// trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
+// trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port, either in
+// X-Forwarded-* headers or through the PROXY protocol. It is false if the proxy is trusted for nothing but the client IP.
 func (c conf) trustsProxies() bool {
 	readsForwardedValues := c.settings.UseForwardedHeaders || c.proxyProtocol
 	return readsForwardedValues && len(c.settings.TrustedProxies) > 0
@@ -51,7 +52,8 @@ func (c conf) writeRealIP(w *writer) {
 }
 
 // headerSenderVariable returns the variable with the address of the party that wrote the HTTP headers. Normally that is the TCP peer. With
-// the PROXY protocol, the TCP peer is a load balancer that only relays bytes, so it is the load balancer's client.
+// the PROXY protocol, the TCP peer is a load balancer that only relays bytes. The headers then come from the load balancer's client, whose
+// address nginx has put into $remote_addr.
 func (c conf) headerSenderVariable() literal {
 	if c.proxyProtocol {
 		return "$remote_addr"

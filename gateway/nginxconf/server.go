@@ -16,9 +16,9 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 		c.writeListenDirectives(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
-			// A virtual host with its own TLS settings, such as *.example.com, has its own server block. If shop.example.com uses the default
-			// settings, it must be named in this block, or nginx would pick the block of the wildcard.
-			// c.hostTLS.hosts lists the hostnames of each block. An Ingress class with its own addresses has its own default block.
+			// Name the hosts that must stay in this default block. Suppose that *.example.com has its own TLS settings, and so its own server block,
+			// while shop.example.com uses the defaults. Unless shop.example.com is named here, nginx picks the block of the wildcard. A serverKey
+			// without an id stands for the default block, of which each Ingress class with its own addresses has one.
 			defaultServer := serverKey{class: c.classOf(l)}
 			writeServerNames(w, c.hostTLS.hosts[defaultServer])
 		}
@@ -28,7 +28,7 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 
 // writeServerBody writes the phases and locations that all server blocks of a listener share.
 func (c conf) writeServerBody(w *writer, l model.Listener) {
-	c.listener = &l // c is a copy, so this applies only to the calls below
+	c.listener = &l // tells the calls below which listener they write for; c is a copy, so the caller is not affected
 	if l.Scheme == model.HTTPS {
 		c.writeClientHelloPhase(w)
 		c.writeCertificates(w)

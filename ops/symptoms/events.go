@@ -46,7 +46,8 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 			continue
 		}
 		object := findObject(objects, summary)
-		// A shadowed object is served by headgate but still owned by another controller, so headgate writes no Events for it.
+		// Skip an object that has no UID to attach an Event to. Also skip a "shadowed" one: during a migration, headgate serves it, but another
+		// controller still owns it and writes its Events.
 		if object.UID == "" || built.IsShadowed(object) {
 			continue
 		}
@@ -66,9 +67,9 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 				summary.Failed, summary.Requests, summary.Reason, diagnosis),
 		})
 	}
-	// Now look for ignored objects. That is unnecessary in two cases:
+	// Next, report the objects that headgate ignores although clients ask for them. That is unnecessary in two cases:
 	//   - No request has failed. A request for an ignored object would have got 404, which counts as a failure.
-	//   - headgate runs next to another controller, which then is responsible for the objects that headgate ignores.
+	//   - Some objects are shadowed, so another controller is running. The objects that headgate ignores are that controller's job.
 	runsNextToOtherController := len(built.Shadowed) > 0
 	if len(failures) == 0 || runsNextToOtherController {
 		return events
@@ -89,8 +90,8 @@ func deservesEvent(summary failure.Summary) bool {
 	if summary.Reason == failure.Application400 && summary.Share() < minBadRequestShare {
 		return false
 	}
-	// Routine failures, such as 401 and 404, happen on every healthy site. Recent counts the failures of the last five minutes, and Share is
-	// the fraction of the route's requests that failed.
+	// Routine failures, such as 401 and 404, happen on every healthy site. Recent counts the failures of the last five minutes. Share is the
+	// fraction of the route's requests that failed, and minErrorShare is 5%.
 	return summary.Class != failure.Routine && summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
 }
 

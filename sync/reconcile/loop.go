@@ -56,8 +56,8 @@ type Providers interface {
 type Checker interface {
 	Changed() <-chan struct{}
 	SetChecks(checks sorted.List[*compose.Check])
-	Verdicts() []snapshot.Verdict
-	Delayed() []string // the namespaces whose checks are running late
+	Verdicts() []snapshot.Verdict // the latest results of the checks
+	Delayed() []string            // the namespaces whose checks are running late
 }
 
 // OnDemandFetcher fetches individual Secrets or ConfigMaps and adds them to the Source's snapshots. *kubewatch.Source implements it.
@@ -239,8 +239,9 @@ type Loop struct {
 	ports                 portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a pass for a changed endpoint need not repeat that request.
 	wantedSecrets wantedSecrets
-	// Routes normally refer to large access checks by name. Workers of release 0.3 do not understand that, so during an upgrade, the checks
-	// are copied into the routes until the time copyChecksUntil. Outside an upgrade, the field is zero.
+	// A large access check, such as a long IP allow-list, is normally pushed once, and routes refer to it by name. Workers of release 0.3
+	// cannot follow such a reference. So while they may still be running after an upgrade, each route gets its own copy of the check.
+	// copyChecksUntil is the end of that period, or zero outside an upgrade.
 	copyChecksUntil time.Time
 	// handledCertificateChange is the last Result.NextCertificateChange for which a pass was requested.
 	handledCertificateChange time.Time

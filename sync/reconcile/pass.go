@@ -23,8 +23,11 @@ import (
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
 //
-// l.applied is the loop's record of nginx's state, which resync reads from nginx.
-// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines.
+// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines. l.applied is the loop's record of nginx's
+// state, which resync reads from nginx. Three values say how far that record can be trusted:
+//   - l.appliedIsStale is set if nginx may have changed since the record was read.
+//   - l.applied.BootID is "" if nginx did not respond.
+//   - l.applied.Known is true only if the record also lists the objects in nginx's shared memory, which a push requires.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
@@ -94,7 +97,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if errors.Is(err, errRebuild) {
 			continue
 		}
-		// Add the warnings about postponed reloads and late health checks.
+		// Add warnings for the objects whose reload is postponed, and for the Services whose health checks run behind schedule.
 		result = l.reloadLimiter.withWaitingProblems(result, snap)
 		result = l.withLateCheckWarnings(result, snap)
 		l.lastBuild = result
@@ -156,7 +159,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
-	if isProxyUsable := l.applied.Known; !isProxyUsable { // Known is true if the objects in nginx could be listed.
+	if isProxyUsable := l.applied.Known; !isProxyUsable {
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startForRegexCheck(ctx, result); err != nil {
 			return nil, err
@@ -257,7 +260,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
-	if nginxResponds := l.applied.BootID != ""; nginxResponds { // resync clears l.applied if nginx is unreachable.
+	if nginxResponds := l.applied.BootID != ""; nginxResponds {
 		return nil
 	}
 	running, err := l.cfg.Proxy.Resume(ctx)
@@ -298,9 +301,10 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
 			return outcome.reloaded, err
 		}
-		// If nginx -t has rejected the configuration, a background search for the faulty profiles may be running. Until it ends, a host that
-		// needs a new profile is frozen at its previous version. A host with access control must not lag behind, so it gets all its changes
-		// except the new profile. Without a search, these two calls change nothing.
+		// If nginx -t has rejected the configuration, a background search for the faulty profiles may be running. Until it ends, nginx.conf lacks
+		// the new profiles, so the hosts that need them cannot be pushed as they are. If such a host has access control or belongs to a Gateway,
+		// updateProtectedHosts gives it all its changes except the new profile. freezeWaitingHosts keeps the other such hosts at their previous
+		// version. Without a search, the two calls change nothing.
 		served = l.updateProtectedHosts(served)
 		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
 
@@ -320,14 +324,16 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 	return outcome.reloaded || diff.Push, outcome.err
 }
 
-// reloadOutcome says how an attempt to reload nginx has ended. The zero value means that no reload was needed, or that it has to wait.
+// reloadOutcome says how an attempt to reload nginx has ended. In the zero value, nginx was not reloaded and nothing has failed: no reload
+// was needed, or it has to wait.
 type reloadOutcome struct {
 	reloaded bool
 	err      error // why the reload has failed
 }
 
-// reloadAndVerify reloads nginx. After a failed reload, nginx usually keeps running with its old configuration, and can still take pushes.
-// So such a failure is reported in reloadOutcome.err. The second result is set only if the pass cannot go on to push.
+// reloadAndVerify reloads nginx. It reports two kinds of errors. If only the reload has failed, nginx usually keeps running with its old
+// configuration, so the pass can still push; that error is in reloadOutcome.err. If the pass cannot push either, for example because nginx
+// is down, the second result is set.
 func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Plan) (reloadOutcome, error) {
 	reloadErr := l.reload(ctx, m, diff)
 	if errors.Is(reloadErr, errRebuild) {
@@ -347,7 +353,8 @@ func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Pl
 	return outcome, nil
 }
 
-// rememberServedProfiles records which profiles the pushed routes use, so that the next nginx.conf keeps them.
+// rememberServedProfiles records which profiles the pushed routes use. The next nginx.conf must keep them, because these routes stay active
+// between that reload and the following push.
 func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	confInUse := desired.Config
 	if l.search != nil {
@@ -405,6 +412,8 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 		}
 		return plan.Desired{}, errRebuild
 	}
+	// For an object that has become invalid, the state only says to keep nginx's last good version. If nginx has lost that version,
+	// restoreKeptObjects takes it from the state log.
 	return plan.Desired{Config: config, State: l.restoreKeptObjects(encoded), LuaBuild: l.cfg.Layout.LuaBuild, StateBytes: size}, nil
 }
 
@@ -432,8 +441,9 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// appendToStateLog brings the state log to the given state. records holds the changes from nginx's current state. If the log is out of sync
-// with nginx, those records do not fit it, so the changes are computed again from the log's own contents.
+// appendToStateLog brings the state log to the given state. records holds the difference between nginx's current state and that state.
+// Appending it is correct only if the log has the same content as nginx. Otherwise, the difference is computed again, starting from the
+// log.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
 		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()

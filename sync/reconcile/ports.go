@@ -19,6 +19,7 @@ import (
 // Builder to refuse that port, builds again without it, and checks periodically whether the port has become free.
 //
 // A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in the listener's field OpenedBy.
+// l.storedConfig describes the last applied nginx.conf. Its field Opened has the result of listenersFromGateways for that file.
 
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
@@ -45,8 +46,8 @@ type portTracker struct {
 	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
 	udp      []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
-	// requesters are the namespaces whose changed ports cause the next reload. throttled are the namespaces whose changed ports must wait,
-	// because those namespaces have caused too many reloads.
+	// Opening or closing a port takes a reload, and each namespace may cause only a limited number of reloads. requesters are the namespaces
+	// to which the next reload is charged. throttled are those that have reached the limit, so that their port changes must wait.
 	requesters, throttled []string
 }
 
@@ -86,8 +87,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			return nil
 		}
 	}
-	// Without Gateways, there is nothing more to check, unless ports of earlier Gateways must be cleaned up. l.storedConfig describes the last
-	// applied nginx.conf, and its field Opened lists the Gateway listeners in that file.
+	// Without Gateways, there is nothing more to check, unless ports of earlier Gateways must be cleaned up.
 	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.conflictFreeForwarded) > 0
 	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
 		return result
@@ -100,8 +100,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	// adjusted is a copy of the model, with the listeners that nginx is really going to get.
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
-	// The listeners in storedConfig.Opened are open only if nginx still runs that nginx.conf. l.applied describes the running nginx, unless
-	// l.appliedIsStale is set, and Generation is the ID of an nginx.conf.
+	// The listeners in storedConfig.Opened are open only if the running nginx, which l.applied describes, still uses the stored nginx.conf.
+	// Generation is the ID of an nginx.conf. If l.applied is stale, we cannot tell, and assume that they are not open.
 	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
 	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
@@ -131,8 +131,9 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	return &next
 }
 
-// postponeListenerChanges undoes the additions and removals in the wanted listeners, so that no reload is needed. It marks the added
-// listeners as refused for now, except for those that an open socket already covers.
+// postponeListenerChanges returns the listeners that are open at present, so that no reload is needed: wanted, without the added listeners
+// and with the removed ones. It also puts each added listener into refused, unless an open listener, such as a wildcard, already accepts
+// its connections.
 func postponeListenerChanges(wanted, added, removed []model.Listener, refused map[netip.AddrPort]string) []model.Listener {
 	open := slices.DeleteFunc(wanted, func(listener model.Listener) bool { return slices.Contains(added, listener) })
 	open = append(open, removed...)
@@ -189,8 +190,10 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
-// shouldRetryPort reports whether a refused port may be usable now. That is so if the port is free, and no systemd service has had it
-// within serviceRestartGrace. It is also so if the port is occupied by the running nginx itself, through a configured listener.
+// shouldRetryPort reports whether a refused port is worth checking again. That is so in two cases:
+//
+//   - The port is free, and no systemd service has had it within serviceRestartGrace.
+//   - The port is not free, but a configured listener covers it, so its holder is our own nginx and not another program.
 func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	lastSeen, heldByService := l.ports.serviceLastSeenAt[a]
 	if l.cfg.Ports.Free(a) {
@@ -313,8 +316,8 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, listener := range opened {
-		// An entry with the address of a configured listener was stored because a Gateway has enabled HTTP/2 without TLS on that listener. Enable
-		// it again, if the configured listener is still plain HTTP.
+		// Opened also has the configured listeners on which a Gateway has enabled HTTP/2 without TLS. Such a listener is already in `all`, so
+		// only enable HTTP/2 on it again, provided that it is still plain HTTP.
 		if i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) }); i >= 0 {
 			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
 			continue

@@ -185,8 +185,9 @@ type faultyProfile struct {
 	reason  string
 }
 
-// searchProfiles bisects the suspects. If none of them is faulty, it also bisects the other profiles.
-// It fails if nginx rejects even a configuration without profiles.
+// searchProfiles bisects the suspects. If none of them is faulty, a profile that nginx has accepted before must have become invalid, or the
+// cause is not a profile at all. So it then bisects the other profiles too. It fails if nginx rejects even a configuration without
+// profiles.
 func searchProfiles(suspects, others []model.Profile, test func([]model.Profile) error) searchResult {
 	if err := test(nil); err != nil {
 		return searchResult{err: fmt.Errorf("the configuration without any profile: %w", err)}
@@ -257,11 +258,11 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
-	// Likewise, a hostname gets its new client CAs and ciphers only if nginx is known to accept them.
+	// Apply the same rule to the TLS settings of hostnames: take new client CAs and ciphers only if nginx is known to accept them.
 	hostTLS := l.hostTLSDuringSearch(m.HostTLS)
 	addsProfiles := len(layout.KeepProfiles) != len(running.ProfileList)
-	// If the validated settings bring nothing new, profiles and TLS settings are no reason to reload. The reload then happens only if the plan
-	// has another reason for it.
+	// If no validated profile or TLS setting is new, a reload would bring the tenants nothing. Drop their reasons, so that nginx reloads only
+	// if the plan has another reason, such as a new listener.
 	if !addsProfiles && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
 		reloadPlan.Reload = withoutTenantReasons(reloadPlan.Reload)
 	}
@@ -286,8 +287,8 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 	return err
 }
 
-// updateProtectedHosts handles some of the virtual hosts that need a new profile while a search is running. Normally, freezeWaitingHosts
-// freezes such a host, which means that nginx keeps the host's previous version. That is unsafe in two cases:
+// updateProtectedHosts keeps a search from delaying changes of access control. During a search, freezeWaitingHosts freezes each virtual
+// host that needs a new profile, which means that nginx keeps the host's previous version. That is unsafe in two cases:
 //
 //   - The host has access control. The same edit may have added a login, which the previous version lacks.
 //   - The host belongs to a Gateway. The previous version may have a route that the Gateway no longer allows.
@@ -302,10 +303,10 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	// Postpone copies the model. In the copy, a route whose profile is missing keeps the profile that it has in lastServed, the model that
-	// nginx currently serves. If that is not possible, the route responds with 503.
+	// Postpone returns a copy of the model, in which each route whose new profile is missing keeps its old one. It finds the old profile in
+	// lastServed, the model that nginx currently serves. If that is not possible, the route responds with 503.
 	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
-	// Postpone has changed every host. Undo that for the hosts that are safe to freeze.
+	// Postpone has done that for all hosts. For a host that is safe to freeze, put the new profiles back, so that it gets frozen instead.
 	for i, h := range m.Hosts {
 		belongsToGateway := h.Listener != ""
 		if !belongsToGateway && !slices.ContainsFunc(h.Routes, restrictsAccess) {
@@ -330,12 +331,12 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// Collect in removedDeps the objects that nginx has, that are not desired any more, and that a frozen host may still refer to. Start with
-	// all objects in nginx (Pointers has their keys). Take out those that refer to other objects, such as hosts, because a frozen host does
-	// not need them. The loop then takes out the objects that are still desired, and also freezes the hosts.
+	// A frozen host may still refer to an object, such as an upstream, that the desired state has dropped. removedDeps collects those objects.
+	// It starts with the keys of all objects in nginx (Pointers), except for the kinds that have references themselves, such as hosts.
 	removedDeps := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(removedDeps, func(key, _ string) bool { return luastate.HasReferences(key) })
 	objects := desired.Objects()
+	// Take the objects that are still desired out of removedDeps, and replace each frozen host by a marker.
 	for i, o := range objects {
 		delete(removedDeps, o.Key)
 		if frozen[o.Key] {

@@ -61,12 +61,14 @@ type Drainer struct {
 	loopbackAddresses *addr.Set     // the VIPs that this host has added to the loopback interface
 	wake              chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu                sync.Mutex               // guards the fields below
-	socket            socket                   // the connection to nftables
-	loopbackDeadlines map[netip.Addr]time.Time // the kept VIPs, with the time at which each leaves the loopback
-	keptElements      map[netip.Addr]time.Time // the same VIPs as elements of the nftables set "kept", with the elements' later expiry
-	targetsByVIP      map[netip.Addr]target    // by VIP: where its packets are forwarded
-	tableWritten      map[string]bool          // by family: whether the table exists and this process has written it
+	mu     sync.Mutex // guards the fields below
+	socket socket     // the connection to nftables
+	// A kept VIP is both an address on the loopback and an element of the nftables set "kept". loopbackDeadlines says when each address leaves
+	// the loopback. keptElements says when each element expires, which is later (see keptElementExpiry).
+	loopbackDeadlines map[netip.Addr]time.Time
+	keptElements      map[netip.Addr]time.Time
+	targetsByVIP      map[netip.Addr]target // by VIP: where its packets are forwarded
+	tableWritten      map[string]bool       // by family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
@@ -131,8 +133,8 @@ func (d *Drainer) adoptKernelState() error {
 		if len(d.desiredKeptElements(fam)) == 0 {
 			continue
 		}
-		// This host keeps VIPs of this family. Rewrite the table, because an older release may have written it without the rules for packet
-		// copies, which are described at Ring.Copies below.
+		// This host keeps VIPs of this family, so it must recognize the packet copies that other hosts send (see Ring.Copies). An older release
+		// may have written the table without the rules for that, so rewrite it.
 		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -174,9 +176,11 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxDuration] away.
 // A further call replaces the host and the deadline atomically.
 //
-// oldOwner is the other host's address on a shared network, in the same family as the VIPs. A link-local address needs this host's
-// interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as in ::ffff:169.254.0.2%eth0.
-// The error wraps [ErrNotOnLink] if the host is behind a router.
+// oldOwner is the address of the host that gets the packets. In a ring, that is the next host, which need not be the latest owner. The
+// address must be on a shared network, and in the same family as the VIPs. The error wraps [ErrNotOnLink] if the host is behind a router.
+//
+// A link-local address needs this host's interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as
+// in ::ffff:169.254.0.2%eth0.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
@@ -407,8 +411,8 @@ func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 }
 
 // keptElementExpiry returns when the set element of a VIP expires, given the VIP's deadline on the loopback. The element lives twice as
-// long as needed, plus the two seconds of expiryMargin. For example, a VIP that is kept for 10 minutes gets an element for 20 minutes. If
-// Keep is called again 5 minutes later, the element still lasts long enough, and nftables need not be updated.
+// long as needed, plus expiryMargin, so that extending the deadline rarely needs a change in nftables. For example, a VIP that is kept for
+// 10 minutes gets an element for 20 minutes. If Keep asks for another 10 minutes after 5, the element still lasts long enough.
 func keptElementExpiry(deadline time.Time) time.Time {
 	remaining := time.Until(deadline)
 	return deadline.Add(remaining + expiryMargin)

@@ -24,9 +24,12 @@ const MaxHops = 4
 // MaxHosts limits the size of a [Ring], in which such a packet visits each host and then returns to the first.
 const MaxHosts = 5
 
-// The hosts use the IP hop limit (TTL) to label the packets that they send each other. A value of 1 to 7 is a forwarded packet, which
-// no host has processed yet. A value of 9 to 15 is a copy: one host has already processed the packet, and another host must process it
-// only if it has the connection.
+// The hosts use the IP hop limit (TTL) to label the packets that they send each other. There are two kinds:
+//
+//   - 1 to 7 is a "forwarded" packet, which no host has processed yet.
+//   - 9 to 15 is a "copy". One host has already processed the packet, and another host must process it only if it has the connection.
+//
+// Both kinds are sent with the nftables statement dup. In this file, "duplicate" means only that mechanism, and not the label "copy".
 //
 // For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
 // third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
@@ -178,11 +181,13 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 // fillArriving writes the entry point, which dispatches packets to the other chains.
 func (fam family) fillArriving(add appendRuleFunc) {
 	add(hasMark(Exempt), accept())
-	// A copy from another host is recognized by its hop limit.
+	// A copy from another host is recognized by its hop limit. It can only concern a VIP that this host has given up, because a copy never
+	// returns to the VIP's owner.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
-	// A new connection always stays on this host. If the VIP came here by a planned move (hasTakeoverID), record the connection in the set
-	// opened. lookupTarget matches only the VIPs that have a target, and loads that target into registers.
+	// A new connection always stays on this host, so this rule has no verdict. It only records the connection in the set opened, if the VIP
+	// came here by a planned move (hasTakeoverID). lookupTarget matches only the VIPs that have a target, and loads that target into
+	// registers.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
@@ -209,14 +214,15 @@ func fillSocketLookup(add appendRuleFunc) {
 func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
 	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
-	// A connection that has begun here since the takeover is certainly local. Its handshake is not copied, because a host whose nftables
-	// rules were flushed would respond to the copies with resets, and so break all new connections.
+	// If this host has taken the VIP over by a planned move, a connection that has begun here since then is certainly local. Accept it without
+	// a copy. A host whose nftables rules were flushed would respond to a copy with a reset, and so break every new connection.
 	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
 	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
-	// Any other packet may belong to another host. If the other hosts do not recognize copies, the new owner forwards it.
+	// Any other packet may belong to another host. If the other hosts do not recognize copies, this host must choose between processing the
+	// packet and forwarding it. After a planned move, it forwards the packet.
 	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
-	// Otherwise the other hosts get a copy. If the packet comes straight from the client, which its high hop limit shows, the copy goes around
-	// the whole ring.
+	// If they do recognize copies, the next two rules send them one. A high hop limit shows that the packet comes straight from the client,
+	// and its copy goes around the whole ring.
 	add(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn, fam.copyWith(fam.regCopyLimit()))
 	// The copy of a forwarded packet goes only to the hosts that the packet has not visited yet.
 	add(fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(), copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
@@ -236,8 +242,8 @@ func (fam family) fillReceivedCopy(add appendRuleFunc) {
 }
 
 // fillForwardAndDrop writes the chain that hands a packet to the target, by sending a duplicate and dropping the original. The first rule
-// labels a client's packet as forwarded, by lowering its hop limit. The second rule forwards the packet, unless it has reached its last
-// host.
+// labels a client's packet as forwarded, by lowering its hop limit. The second rule forwards the packet. A packet that has reached its last
+// host matches neither rule, and so is processed here.
 func (fam family) fillForwardAndDrop(add appendRuleFunc) {
 	add(fam.lowerHopLimit())
 	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop())

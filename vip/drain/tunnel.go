@@ -60,8 +60,9 @@ type TunnelStatus struct {
 // Tunnel keeps connections alive when routers rehash their ECMP paths, and send a connection's packets to a different host. The hosts
 // form a ring over VXLAN, and pass an unknown packet along until it reaches the host that has the connection.
 //
-// The ring consists of all hosts whose kernels respond to probes through the tunnel, even if they announce nothing. The hosts may be
-// in different subnets. The kernel state never expires, and outlives the process. The methods are safe for concurrent use.
+// Each host builds its own view of the ring. It includes all hosts whose kernels respond to its probes through the tunnel, even if they
+// announce nothing. The hosts may be in different subnets. The kernel state never expires, and outlives the process. The methods are safe
+// for concurrent use.
 type Tunnel struct {
 	TunnelConfig
 	self           hostID        // this host's ID, which is a hash of its name; the ring is sorted by such IDs
@@ -193,7 +194,8 @@ func (t *Tunnel) adoptPeers(now time.Time) {
 		// Open the socket for ARP probes. If that fails, writeLayout tries again and reports the error.
 		if socket, err := ether.Open(TunnelName, arpType); err == nil {
 			t.socket = socket
-			// Wait for as long as it takes to declare a host lost: maxProbeMisses unanswered probes.
+			// No adopted host is in the ring until it has replied, so a write at this time would drop them all from the kernel's ring. Wait for as
+			// long as it takes to declare a host lost: maxProbeMisses unanswered probes.
 			t.noWritesBefore = now.Add(maxProbeMisses * fastProbeInterval)
 		}
 	}
@@ -214,7 +216,8 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		t.applyPlan(plan, now)
 	}
 	t.publishStatus(now)
-	// Without a socket, setting up the interface has failed. Run again for the next attempt.
+	// The socket is still nil only if setting up the interface has failed. applyPlan has then set noWritesBefore to the time of the next
+	// attempt.
 	if t.socket == nil {
 		return t.noWritesBefore
 	}

@@ -9,9 +9,13 @@ import (
 	"headgate/vip/ether"
 )
 
-// After a virtual IP has moved, its new owner receives packets of connections that another gateway host still serves. The hosts pass
-// such packets on in a ring, through a VXLAN tunnel. They probe each other through that tunnel, and only the hosts that reply are part
-// of the ring. Independently of the probes, a host counts as alive while its heartbeats arrive.
+// After a virtual IP has moved, its new owner receives packets of connections that another gateway host still serves. The hosts pass such
+// packets on in a ring, through a VXLAN tunnel.
+//
+// Each host builds its own view of the ring: it probes the others through the tunnel, and includes those that reply. The views can differ
+// for a while, so each probe also tells its receiver whether the sender includes it. A host is ready for traffic from the routers (see
+// Tunnel.Prepared) only when all live hosts have confirmed that. "Alive" or "live" means that a host's heartbeats arrive, which does not
+// depend on the probes.
 const (
 	// A host is normally probed every probeInterval. It is probed every fastProbeInterval in two cases: for joinPeriod after a sign that it is
 	// about to join the ring, and while it is in the ring but its heartbeats have stopped.
@@ -31,8 +35,8 @@ const (
 // peer holds the probe state of another host.
 type peer struct {
 	Host                       // its name and address, and whether its heartbeats arrive (Alive)
-	inRing           bool      // its kernel replies to probes
-	includesUs       bool      // its last probe said that this host is in its ring
+	inRing           bool      // this host has the peer in its ring, because the peer replies to probes
+	includesUs       bool      // the reverse: the peer's last probe said that it has this host in its ring
 	appearedAt       time.Time // when it became known, or became alive again
 	lastJoinSignAt   time.Time // the latest sign that it is about to join: it became known or alive, or has sent us a probe
 	lastReply        time.Time
@@ -153,7 +157,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 		p.unansweredProbes = 0
 		if !p.inRing {
 			p.inRing = true
-			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
+			p.lastProbe = time.Time{} // probe at once, to tell the peer that it is in our ring
 		}
 	default: // a small probe from the peer
 		p.handleSmallProbe(message, now)

@@ -23,10 +23,10 @@ const MaxTunnelHosts = 31
 const (
 	// A hop limit of searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
-	// A hop limit of copiedHops+n marks a copy of a searched packet. A host makes a copy if it is unsure whether the packet is its own. That
-	// happens if its socket is in the handshake or in TIME_WAIT, because nftables cannot tell these two states apart. In the handshake, the
-	// packet is the host's own, but in TIME_WAIT it may not be. So the host accepts the packet, and lets a copy continue the search, all the
-	// way back to the host that started it.
+	// A hop limit of copiedHops+n marks a copy of a searched packet. A host makes a copy if it cannot tell whether the packet is its own: it
+	// then accepts the packet, and lets the copy continue the search. That happens for a socket in the handshake or in TIME_WAIT, two states
+	// that look the same to nftables. In the handshake, the packet is the host's own. In TIME_WAIT, it may belong to a newer connection on
+	// another host.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -37,9 +37,10 @@ const (
 )
 
 // These packet marks carry what is known about a packet from the first chain (entryChain) to the chain that decides about it
-// (decisionChain). Between these chains, the NAT rules (vip/nat) may recognize the packet through connection tracking. They then replace
-// Unclassified with one of the other marks, or with 0 for a flow of this host. Only two bits of the packet mark are available. They are
-// called Exempt and Foreign after their use in rules.go, but those names have no meaning here.
+// (decisionChain). The mark 0 means that the packet belongs to this host. entryChain marks the doubtful packets as Unclassified. The NAT
+// rules (vip/nat) run between the two chains, and may replace Unclassified with another mark, based on connection tracking.
+//
+// Only two bits of the packet mark are available. Their names, Exempt and Foreign, come from rules.go, and have no meaning here.
 const (
 	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
 	Unclassified = Exempt | Foreign
@@ -112,7 +113,8 @@ type ringRules struct {
 // the original. setMark(0) clears the packet's classification.
 type addRuleFunc = func(parts ...[]expr.Any)
 
-// addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it.
+// addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it. So the
+// functions below list the chains in the reverse of the order in which a packet passes them, and are easiest to read from the bottom up.
 func (r ringRules) addChain(c nftables.Chain) addRuleFunc {
 	c.Table = r.tableOfRing()
 	r.conn.AddChain(&c)
@@ -151,7 +153,7 @@ func (r ringRules) write() {
 	add(r.loadDestination(), notInSet(routedSet), accept())
 	// The mark 0 means that the packet is known to be local.
 	add(markIs(0), goTo(localFlowChain))
-	// A search that has come back without success is accepted here too.
+	// A search that this host has started has come back, because no host has the flow. Treat the packet as local.
 	add(r.tunneledWithHops(searchHops, searchHops), goTo(localFlowChain))
 	// Look for a local socket. If there is none, the jump returns, and the next rule applies.
 	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
@@ -179,8 +181,8 @@ func (r ringRules) hostAhead(steps int) hostID {
 
 // writeSending adds the chains that send a packet to other hosts.
 func (r ringRules) writeSending() {
-	// startSearchChain starts a search, unless the rate limit is exceeded. When the packet arrives at the next host, all hosts of the ring
-	// except that one are still to visit.
+	// startSearchChain starts a search, unless the rate limit is exceeded. The next host gets the packet with len(r.ring)-1 hosts still to
+	// visit: all hosts after it, up to and including this one.
 	add := r.addRegularChain(startSearchChain)
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
@@ -194,8 +196,8 @@ func (r ringRules) writeSending() {
 	}
 	add(goTo(startSearchChain))
 
-	// sendToNextChain passes another host's search or copy to the next host. A hop limit of exactly searchHops or copiedHops does not match,
-	// because such a packet has already gone around the whole ring.
+	// sendToNextChain sends a duplicate of another host's search or copy to the next host, and returns. The caller drops or accepts the
+	// original. A hop limit of exactly searchHops or copiedHops does not match, because such a packet has already gone around the whole ring.
 	add = r.addRegularChain(sendToNextChain)
 	add(setMark(0))
 	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
@@ -224,7 +226,8 @@ func (r ringRules) writeArriving() {
 	add(fromTunnel(), drop())
 	add(setMark(0), accept())
 
-	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow.
+	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow. A UDP flow is recorded as local, so
+	// that its next packets need no search.
 	add = r.addRegularChain(failedSearchChain)
 	add(protocol(unix.IPPROTO_UDP), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
 	add(setMark(0), count(unclaimedCounter), accept())
@@ -237,7 +240,7 @@ func (r ringRules) writeArriving() {
 	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
 	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo(failedSearchChain))
 	add(toLocalVIP, goTo(markChain))
-	// This host does not have the address, so pass a search or copy on, and drop the original.
+	// Any other packet is for an address that this host does not have. If it is a search or a copy, pass it on. Then drop the original.
 	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(drop())
 
@@ -296,8 +299,9 @@ func (r ringRules) writeUnknown() {
 	add(goTo(startSearchChain))
 }
 
-// writeNoticeAndCopyChains adds the two chains that accept a searched packet: sendNoticeChain and acceptAndCopyChain. Each rule matches one
-// hop limit. r.send overwrites the packet's hop limit, so r.writeHops restores it before the packet is accepted.
+// writeNoticeAndCopyChains adds the two chains that accept a searched packet: sendNoticeChain and acceptAndCopyChain. What they send
+// depends on how many hosts are left to visit, so they have one rule for each possible hop limit. r.send overwrites the packet's hop limit,
+// so r.writeHops restores it before the packet is accepted.
 func (r ringRules) writeNoticeAndCopyChains() {
 	addNoticeRule := r.addRegularChain(sendNoticeChain)
 	addCopyRule := r.addRegularChain(acceptAndCopyChain)
@@ -308,7 +312,7 @@ func (r ringRules) writeNoticeAndCopyChains() {
 			addNoticeRule(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
 		}
 	}
-	addNoticeRule(accept())
+	addNoticeRule(accept()) // any other packet, such as one that was sent here directly, needs no notice
 
 	// A search continues as a copy at the next host. A packet that is already a copy is simply passed on.
 	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {

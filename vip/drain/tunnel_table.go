@@ -186,9 +186,12 @@ func (r *ringTables) write(l, old *layout) error {
 	return r.transact(build)
 }
 
-// markRehash records that a rehash has just happened. For a while, the rules then search for two more kinds of packets, which they
-// normally take for local ones. A UDP packet that looks like the start of a new flow may belong to a flow on another host. So may a TCP
-// packet for which this host has only an old socket in TIME_WAIT.
+// markRehash records that a rehash has just happened. Two kinds of packets look local, but may belong to a flow on another host:
+//
+//   - a UDP packet that looks like the start of a new flow
+//   - a TCP packet for which this host has only an old socket in TIME_WAIT
+//
+// Normally this host keeps such packets. For a while after a rehash, the rules search the ring for their flows first.
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.tableOfRing(), Name: recentRehashSet, HasTimeout: true}

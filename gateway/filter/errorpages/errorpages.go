@@ -49,8 +49,8 @@ type Filter struct {
 	IsFallbackBackend bool `json:"standby"`
 	// BackendMissing is set if the path's own Service does not exist, so that Upstream has taken its place as the route's backend.
 	BackendMissing bool `json:"missing"`
-	// UpstreamIsProtected is set if Upstream is the application itself, or another Service with access control.
-	// Requests that the gateway has denied must then not be sent to it for an error page.
+	// UpstreamIsProtected is set if Upstream is the route's own Service, or has access control on some route. A request that the gateway has
+	// denied must not be sent there for an error page, because it would reach the application without having passed the check.
 	UpstreamIsProtected bool `json:"guarded"`
 
 	// Service is the value of the annotation default-backend. If it is "", the setting errorBackend serves the pages.

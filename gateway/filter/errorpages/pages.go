@@ -46,7 +46,7 @@ func (Spec) Doc() string {
 // Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.
 type Pages struct {
 	filter.Origin // names the policy that the filter comes from
-	// Pages is the name under which the Texts are pushed to the proxy.
+	// Pages, despite its name, does not hold the pages. It is the name under which their Texts are pushed to the proxy: "pages-<hash>".
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 
@@ -153,8 +153,9 @@ func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
-	// For a route's statuses, nginx either replaces the backend's error responses too (InterceptErrors), or only the gateway's own errors. It
-	// cannot mix the two. So if annotations have chosen to replace only the gateway's errors, the pages follow that choice.
+	// One flag, InterceptErrors, decides for all statuses of a route whether nginx replaces the backend's error responses too, or only the
+	// gateway's own errors. So if the annotation disable-proxy-intercept-errors has turned the flag off for the statuses of
+	// custom-http-errors, it stays off for the pages.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))

@@ -37,8 +37,8 @@ func Inside() bool { return os.Getenv(insideVariable) != "" }
 // Isolate a second time, which then calls run. The namespace has only loopback, with all of 10.244.0.0/16 local. Processes that are left in
 // it at the end are killed.
 //
-// An ordinary user may not create a network namespace, so Isolate first starts the binary again in a user namespace. If user namespaces are
-// forbidden too, Isolate calls run without any isolation.
+// An ordinary user may not create a network namespace. Isolate then first starts the binary again in a user namespace, where Isolate is
+// called once more, and may create one. If user namespaces are forbidden too, Isolate calls run without any isolation.
 func Isolate(run func() int) int {
 	if Inside() {
 		return run()
@@ -65,7 +65,8 @@ func Isolate(run func() int) int {
 // inUserNamespace starts the test binary again in a user namespace, with the same user ID and the capabilities that Isolate needs.
 func inUserNamespace(run func() int) int {
 	if os.Getenv(userNamespaceVariable) != "" {
-		// This process is already in the user namespace, but a security module has withheld the capabilities.
+		// This process is already in the user namespace, and still could not create a network namespace, because a security module has withheld
+		// the capabilities. Give up, and run without isolation.
 		return run()
 	}
 	runtime.LockOSThread() // for runAgain

@@ -22,10 +22,12 @@ import (
 // ChecksOfObject returns the fingerprint of the checks that apply to all paths of a parsed Kubernetes object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
 	checks := fingerprintChecks(v.AccessFingerprint, v.FailClosedReason, v.IPAllowList)
-	if checks == "" || checks == st.CommonChecksIn(v.Class) { // The common checks must compare as equal in all namespaces.
+	// A check can name a Secret, and the same name means different credentials in another namespace. So an object's own checks get its
+	// namespace as a prefix. The common checks are the same in all namespaces, and get none.
+	if checks == "" || checks == st.CommonChecksIn(v.Class) {
 		return checks
 	}
-	checks = v.Meta.Namespace + "/" + checks // The same Secret name means different credentials in another namespace.
+	checks = v.Meta.Namespace + "/" + checks
 	if st.hasOnlyBans(v) {
 		return protection.Entry(checks, claim.Bans) // appends a mark, so that comparisons can tell that these checks are only bans
 	}
@@ -48,11 +50,12 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 			return false
 		}
 	}
+	// AccessFingerprint covers all checks except the IP list: it is their fingerprints, concatenated. If it equals that of the common checks,
+	// the object has added at most an IP deny-list.
 	if v.AccessFingerprint == common.ChecksFingerprint {
-		return true // The object adds no check besides an IP deny-list. If it has deny rules, they are part of the common checks.
+		return true
 	}
-	// AccessFingerprint is the concatenated fingerprints of all checks except the IP list. Cut out the fingerprint of the deny rules. The
-	// object has only bans if nothing is left, or only the common checks.
+	// Otherwise cut out the fingerprint of the deny rules. The object has only bans if nothing is left, or only the common checks.
 	otherChecks := strings.Replace(v.AccessFingerprint, v.DenyRulesFingerprint, "", 1)
 	return otherChecks == "" || otherChecks == common.ChecksFingerprint
 }
@@ -81,8 +84,8 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.DependsOnOtherObjects // Only Gateway API routes have this flag, because they depend on their Gateway.
 	if isIngress {
-		// e.AccessFingerprint is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an
-		// IP list.
+		// e.AccessFingerprint is the result of ChecksOfObject. A path has these checks unless it is exempt from all of them, for example because
+		// the only check is a login, which the path skips. e.AllowedClients is the IP list in effect for the whole Ingress.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
 			return e.AccessFingerprint
 		}
@@ -167,8 +170,8 @@ func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
 		in.TrustedHeaders[t.Service][t.IdentityHeader]++
-		// KeyOfTrust is an artificial Service key, on which the routes depend that use this Service's trusted headers. Marking that key as dirty
-		// rebuilds those routes.
+		// The routes that were built from this Service's trusted headers must be built again. They have registered a dependency on KeyOfTrust, a
+		// made-up Service key, so marking that key as dirty rebuilds exactly those routes.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.

@@ -29,8 +29,9 @@ type Entry struct {
 	// Served is the version that gets requests: either Parsed or the last good version, with its policies attached. It is nil if Ours is
 	// false.
 	Served *versions.Version
-	// Newest is the newest version, with its policies attached. That is Parsed, unless a later edit of the manifest could be read only in
-	// part. The access control of Newest counts even if that version is too broken to be served.
+	// Newest is the newest version, with its policies attached. Usually it is the same version as Parsed. They differ if the object comes from
+	// a manifest file whose latest edit could be read only in part: Parsed is then the last readable version, and Newest has the readable
+	// parts of the edit. The access control of Newest counts even if that version is too broken to be served.
 	Newest *versions.Version
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
@@ -75,7 +76,8 @@ func (e *Entry) Outcome() problem.Outcome {
 	case e.ClosedReason != "":
 		return problem.ObjectClosed
 	}
-	// The edited version itself is served, so the error is an unusable regex. Only the paths of that regex return 503.
+	// One case remains: the edited version is served, and is not closed as a whole. That happens only if its error is an unusable regex, and
+	// then only the paths with that regex return 503.
 	return problem.RegexClosed
 }
 

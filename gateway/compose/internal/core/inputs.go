@@ -72,8 +72,8 @@ type Inputs struct {
 	entryRemoved   bool // set if an object was deleted in this build
 }
 
-// TakeObjectsChanged reports whether anything besides endpoints has changed, and resets entryRemoved. Call it once per build, before
-// the stages of the build empty the dirty sets.
+// TakeObjectsChanged reports whether anything has changed besides endpoints and the addresses of DNS names. Call it once per build, before
+// the stages of the build empty the dirty sets. No stage resets entryRemoved, so this function does.
 func (in *Inputs) TakeObjectsChanged() bool {
 	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyRoutes) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
@@ -180,9 +180,10 @@ func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.En
 	}
 }
 
-// AddToIndexes adds a served object to the indexes, and marks its hosts for rebuilding.
+// AddToIndexes adds an object to the indexes, and marks its hosts for rebuilding. An object that is not served can only end up in
+// WithStreams.
 func (in *Inputs) AddToIndexes(e *Entry) {
-	if e.Parsed.HasStreamsOrAddresses() || e.Served.HasStreamsOrAddresses() {
+	if e.Parsed.HasStreamsOrAddresses() || e.Served.HasStreamsOrAddresses() { // The method accepts a nil e.Served.
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
@@ -241,8 +242,8 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p) // key.Name is the provider's ID, and p is nil if the provider is gone.
-		// KeyOfProvider is an artificial Service key. A policy lists that key among the Services that it depends on, so marking the key as dirty
-		// rebuilds the policy.
+		// The policies that use this provider have registered a dependency on KeyOfProvider, a made-up Service key. So marking that key as a
+		// dirty Service rebuilds those policies.
 		in.DirtyServices[key] = struct{}{}
 	})
 }

@@ -47,11 +47,11 @@ func SizeOf(v *versions.Version) memorySize {
 	return size
 }
 
-// sizeOfGatewayRoute estimates a Gateway API route. Its rules count once per host, because nginx workers build
-// them separately for each host.
+// sizeOfGatewayRoute estimates a Gateway API route. A route with three hostnames takes three times the memory for its rules, because nginx
+// workers build the rules separately for each host.
 func sizeOfGatewayRoute(v *versions.Version) (size memorySize) {
 	countedTLS := map[model.BackendTLSID]bool{}
-	// Hosts that have the same rules share one list, so each list is measured once.
+	// Hosts with the same rules are grouped, so that the rules are measured once and the result is multiplied.
 	for _, list := range versions.GroupHostsByPaths(v.Hosts) {
 		hostSize := HostSize(v, &claim.Host{Paths: list.Paths})
 		hostCount := int64(len(list.Hosts))
@@ -157,6 +157,6 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 }
 
 // AliasAllowance is the extra memory that an Ingress is charged for each alias. An alias copies the whole host, including the paths of
-// other Ingresses. The allowance pays for those other paths. They may take up to this many bytes, which is enough for about a hundred
-// paths.
+// other Ingresses, but the size of an object must not depend on other objects. So the Ingress is charged this fixed amount for those paths,
+// and they may not take more. It is enough for about a hundred paths.
 const AliasAllowance = 64 << 10

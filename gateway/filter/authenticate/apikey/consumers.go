@@ -51,8 +51,8 @@ type Consumers struct {
 // Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Prototype: Consumers{}} }
 
-// Describe returns the page as a setting, for reports that compare two configurations. The value of a secret setting is never shown, but it
-// is compared if it begins with HashPrefix. So the prefix lets a report detect a changed key.
+// Describe returns the page as a setting, for reports that compare two configurations. Such a report never shows a secret setting, and
+// compares it only if it begins with HashPrefix. The prefix is added here so that the report notices a changed API key.
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.AddSecret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
@@ -79,7 +79,7 @@ func MayBeKeys(value []byte) bool {
 // appendKeys appends a record for each line of value. If any line is invalid, it appends nothing. For example, the Secret may also
 // hold a public certificate. Its line "-----BEGIN CERTIFICATE-----" is invalid, and the base64 lines after it must not become API keys.
 func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
-	text, _ := textfile.Decode(value) // converts encodings such as UTF-16; the error is for binary data, which is rejected below
+	text, _ := textfile.Decode(value) // converts encodings such as UTF-16; binary data makes it fail, but digestOfLine rejects that too
 	originalCount := len(records)
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSpace(line)
