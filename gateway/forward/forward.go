@@ -54,9 +54,11 @@ type Service struct {
 	// Direct configures direct server return, or is nil. Peers is still used for clients on this host, and whenever direct return is
 	// unavailable.
 	Direct *Direct `json:"direct,omitempty"`
-	// Masquerade selects the source address of forwarded packets. Without Masquerade, the source is the address in Key. With Masquerade, it is
-	// the host's own address. That is needed while the Kubernetes Service's status has ipMode: VIP. kube-proxy in IPVS mode then treats the
-	// address in Key as local to each node, and the nodes drop packets that come from that address.
+	// Masquerade selects the source address with which packets reach the peers. Normally that is the address in Key. With Masquerade, it is
+	// the host's own address.
+	//
+	// Masquerade is needed if a port uses NAT while the status of its Kubernetes Service still has ipMode: VIP from direct server return.
+	// kube-proxy in IPVS mode then treats the address in Key as local to each node, and the nodes drop packets that come from it.
 	Masquerade bool `json:"masquerade,omitempty"`
 }
 
@@ -124,6 +126,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	desired.openProxyPorts(m)
 	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
+		// Some streams need a proxy, for example to add a PROXY protocol header. The stream process serves those, so they are Local.
 		service := &Service{Key: KeyOf(stream), Local: !stream.KernelCanForward()}
 		service.setSourceRanges(stream)
 		if service.Local {
@@ -136,7 +139,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		service.setPeers(m, backends, MaxPeers)
 		nodePorts := m.BypassedNodePorts(stream)
 		service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
-		// The hash tables use kernel memory. Once a namespace is over its budget, redo the service with fewer peers.
+		// The hash tables use kernel memory, and more peers need a larger table. Once a namespace is over its budget, set the peers again, but
+		// only smallTablePeers (16) of them.
 		slotsByNamespace[stream.Namespace] += service.SlotCount()
 		if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
 			service.setPeers(m, backends, smallTablePeers)

@@ -21,7 +21,8 @@ func (p FieldPaths) List() []string {
 	return strings.Split(string(p), "\n")
 }
 
-// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. It stands for the whole spec.
+// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. Any of the unlisted fields may restrict
+// access, so the translation of the object treats this entry as such a field.
 const TooManyUnknown = "spec"
 
 const (
@@ -93,8 +94,9 @@ func (k Kind) decodeInto(raw []byte, apiObject any) (unknown []string, err error
 	return k.unknownInSpec(raw)
 }
 
-// unknownInSpec lists all unknown fields of a spec. The decoder reports only 100 at a time, so unknownInSpec removes the reported fields
-// and decodes the spec again. Otherwise, a harmless new field in every match of a large route could hide an unknown filter.
+// unknownInSpec lists all unknown fields of a spec. The list must be complete, because a route fails closed if an unknown field may
+// restrict access. The decoder reports only 100 fields at a time, and a harmless new field in every match of a large route could use them
+// all up. So unknownInSpec removes the reported fields, and decodes the spec again.
 func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	var object map[string]any
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {

@@ -26,6 +26,8 @@ const (
 
 // traefikFilters describes Traefik's kinds. The field restricts is a function that reports whether an object's spec may keep clients out.
 // For example, mentions("clientauth") returns a function that reports true if that word occurs anywhere in the spec.
+//
+// An IngressRoute is a route and not a filter. It is listed here so that headgate notices later edits, such as an added Middleware.
 func traefikFilters() []PolicyKind {
 	var kinds []PolicyKind
 	for _, apiVersion := range []string{"traefik.io/v1alpha1", "traefik.containo.us/v1alpha1"} {
@@ -102,7 +104,8 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	if k.Kind == KindMiddleware {
 		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
 		out.Members = chain.Middlewares
-		// A Middleware that only changes the path prefix or the scheme turns no client away.
+		// A Middleware that only changes the path prefix or the scheme has both Restricts and AdmitsAll set. It decides which paths of a backend
+		// are reachable, so its changes matter. But it turns no client away, so it does not count as an access check.
 		mayReject := hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")
 		out.AdmitsAll = !mayReject(rules)
 	}

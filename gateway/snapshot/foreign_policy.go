@@ -28,7 +28,8 @@ func IgnoresForeign(annotations map[string]string) bool {
 	return err == nil && on
 }
 
-// ForeignPolicy is the summary of another product's policy: its targets, and whether it restricts access.
+// ForeignPolicy is the summary of another product's policy: its targets, and whether it restricts access. The type also summarizes a filter
+// that routes refer to by name, such as a Traefik Middleware. A filter has no Targets, and only a filter has the last three fields.
 type ForeignPolicy struct {
 	Meta
 	Product   string         `json:"Product"`
@@ -277,10 +278,12 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
 	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
+	// t.Kind is "" unless the entry names a kind of Gateway API. Any other kind, such as Deployment, is outside Gateway API. The exception is
+	// an unknown kind in the group of Gateway API, which is taken for a typo, and stays a target.
 	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
 	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
-	// Outside Gateway API, only an Ingress or a Service can be a target, and only for the kinds of policy that support it. A reference to a
-	// kind of Gateway API matches none of these cases, and t stays as it is.
+	// Outside Gateway API, only an Ingress or a Service can be a target, and only for the kinds of policy that support it. For a target within
+	// Gateway API, no case applies, and t stays as it is.
 	switch {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.mayTargetIngress:
 		t.Kind = "Ingress"

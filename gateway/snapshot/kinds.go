@@ -130,7 +130,7 @@ const (
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
 	MetalLBBGP      Feature = "MetalLBBGP"      // announcing those pools by BGP
 	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
-	ReferenceGrants Feature = "ReferenceGrants" // references across namespaces; always on together with GatewayAPI
+	ReferenceGrants Feature = "ReferenceGrants" // references across namespaces; GatewayAPI needs it, but it can also be on alone
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 	ForeignPolicies Feature = "ForeignPolicies" // noticing the policies of other products
 	ForeignFilters  Feature = "ForeignFilters"  // noticing changes to the middlewares and plugins that EdgePolicies replace

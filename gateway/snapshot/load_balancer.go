@@ -50,7 +50,8 @@ type AddressStatus struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// VIPModeAddresses lists the addresses that kube-proxy intercepts inside the cluster, because their ipMode is not Proxy.
 	VIPModeAddresses []netip.Addr `json:"Direct,omitempty"`
-	// LacksIPMode is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
+	// LacksIPMode is set if an address in the status has no ipMode. That reveals an API server before Kubernetes 1.30, which drops the field.
+	// Later versions always fill it in.
 	LacksIPMode bool `json:"-"`
 	// HasHostname is set if there is an entry without an address, such as the host name of a cloud's load balancer.
 	HasHostname bool `json:"Named"`
@@ -112,8 +113,9 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	return out
 }
 
-// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status, and
-// not only at the addresses. A controller that only removes addresses does not own the address list, but usually owns a condition.
+// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status, in
+// order to also find a controller that has only removed addresses. managedFields does not list such a controller for the addresses, but
+// usually lists it for a condition that it has written.
 func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	var last metav1.ManagedFieldsEntry
 	for _, m := range managers {

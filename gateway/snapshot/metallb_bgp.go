@@ -29,8 +29,8 @@ type BGPPeer struct {
 	// Alternatively, PasswordSecret names a Secret in the peer's namespace.
 	Password       SecretData `json:"-"`
 	PasswordSecret string     `json:"PasswordSecret"`
-	// The source address, the router ID and the node selectors were written for MetalLB's speakers on the cluster's nodes.
-	// They do not describe the hosts that run headgate.
+	// The next three fields were written for MetalLB's speakers on the cluster's nodes, so they do not fit the edge hosts. headgate does not
+	// use Source and RouterID for its sessions, and it rejects a peer that NodeSelectors limit to some nodes.
 	Source        string   `json:"Source"`
 	RouterID      string   `json:"RouterID"`
 	NodeSelectors []string `json:"NodeSelectors"`

@@ -44,7 +44,8 @@ type PolicyKind struct {
 	clusterWide bool
 }
 
-// IngressNginx is the name of the product ingress-nginx. Unlike those of other products, headgate implements its annotations on Ingresses.
+// IngressNginx is the name of the product ingress-nginx. headgate implements its annotations, but only on Ingresses and under the
+// configured prefix. Anywhere else, for example on an HTTPRoute, headgate treats them like those of any other product.
 const IngressNginx = "ingress-nginx"
 
 // Products lists all known products. The watches, the RBAC roles, the manifest parser and the reference page are derived from it.

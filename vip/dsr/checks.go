@@ -43,7 +43,8 @@ type checkKey struct {
 	serviceAddress netip.AddrPort
 }
 
-// fault returns the fault that is reported if this check fails. For a source check, its Address is zero.
+// fault returns the fault that is reported if this check fails. A fault names no port, so the checks of all ports of one service address
+// have the same fault. For a source check, the fault's Address is zero.
 func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.serviceAddress.Addr()} }
 
 // job holds the parameters for one run of a check.
@@ -218,8 +219,8 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, serviceAddress: s.Address}, network: network}
 			// Controls maps each node to the pod or NodePort that the check connects to for comparison. A probe must never go to a forbidden
-			// address, such as a loopback address. The service's endpoints (peers) are known not to be forbidden, so use the target only if it is
-			// one of them.
+			// address, such as a loopback address. Controls is not validated for that, but the service's endpoints (peers) are. So use the target
+			// only if it is one of them.
 			if control := p.requestedDSR.Controls[node]; s.HasPeer(control) {
 				j.controlTarget = control
 			}

@@ -9,16 +9,19 @@ import (
 )
 
 // With direct server return, this host passes a client's packet unchanged to a Kubernetes node, which responds directly to the client.
-// The checks in this file test whether that works. A job describes one check of one node.
+// The checks in this file test whether that works. A job describes one check of one node, and a check sends one or more probes.
 //
 // A missing response alone proves nothing, because a NetworkPolicy may admit the clients but not this host. So each probe has a
 // control probe, which differs only in the property under test. A check fails only if the probe fails and the control probe succeeds.
 
-// Prober sends the probes. It is implemented by pathprobe.Prober.
+// Prober sends the probes. It is implemented by pathprobe.Prober. A Path leads from this host's own address (Source) through one node to a
+// TCP port (To).
 type Prober interface {
 	// Answers reports whether the path's destination responds to a TCP handshake that is sent through the node.
 	Answers(ctx context.Context, path pathprobe.Path) (bool, error)
-	// Delivers reports whether a packet with the given source address reaches the path's destination.
+	// Delivers reports whether a packet with the given source address reaches the path's destination. That address need not be this host's,
+	// because the packet is an ICMP error and gets no response. The error aborts a handshake that this host has begun, and this host can
+	// observe that.
 	Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error)
 	// Connects reports whether an ordinary TCP connection from source to peer succeeds.
 	Connects(ctx context.Context, source netip.Addr, peer netip.AddrPort) bool
@@ -44,8 +47,8 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.serviceAddress.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
-	// The check of source addresses needs an open TCP port that it can reach through the node. Try a port of the Service, and the Service's
-	// healthCheckNodePort. The check passes if it passes for either port.
+	// The check of source addresses needs an open TCP port that it can reach through the node. The job has up to two candidates: servicePort
+	// is the address and port of any Service on the node, and healthPort is a healthCheckNodePort. The check passes if it passes for either.
 	verdict := inconclusive
 	var errs []error
 	for _, to := range []netip.AddrPort{j.servicePort, j.healthPort} {
@@ -124,8 +127,8 @@ func remoteSource(sameFamilyAs netip.Addr) netip.Addr {
 	return netip.MustParseAddr("2001:2::8")
 }
 
-// neighborSource returns a source address that represents a client in the node's network. Another machine may own the address, but no
-// packet is ever sent to it.
+// neighborSource returns a source address that represents a client in the node's network. It does not matter if another machine owns that
+// address, because the probe causes no response to it.
 func (j job) neighborSource(path pathprobe.Path) (netip.Addr, bool) {
 	prefix := j.network.Prefix.Masked()
 	for _, a := range []netip.Addr{j.node.Next(), j.node.Prev(), j.node.Next().Next(), j.node.Prev().Prev()} {

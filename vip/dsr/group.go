@@ -37,7 +37,8 @@ const (
 	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
 	maxFaults   = 40
 	maxDraining = 128
-	// forgetAfter is how long a departed host is remembered. If that host could not do DSR, it blocks DSR for the group until then.
+	// forgetAfter is how long a host is remembered after it has left the group. A host that could not use DSR keeps blocking it for that long,
+	// although it is away.
 	forgetAfter = 10 * time.Minute
 )
 
@@ -46,8 +47,8 @@ const (
 type syncRequest struct {
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
-	// All also requests the pins that the host has learned from third hosts. Normally each host sends only the pins that it has created. But
-	// at the first exchange, the creator of a pin may already have left the group, so only the copies on other hosts remain.
+	// All also requests the pins that the host has learned from third hosts. Normally each host sends only the pins that it has created. The
+	// first exchange needs all pins, because the creator of a pin may have left the group, so that only the copies on other hosts remain.
 	All bool `json:"all,omitempty"`
 }
 
@@ -112,8 +113,8 @@ func (manager *Manager) stateChecksum() string {
 	if len(manager.ports)+len(manager.pinStore.pinsByPort) == 0 {
 		return ""
 	}
-	// The checksum covers the random ID of this process, the sequence number of the newest pin that this host has created, and the offer. It
-	// is cut to 24 bits.
+	// The checksum must change whenever the other hosts have something to fetch. That is after a restart (bootID), when this host has created
+	// a pin (lastLocalSequence), and when the offer changes. The checksum is cut to 24 bits.
 	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastLocalSequence, manager.buildOffer())
 	checksum := crc32.ChecksumIEEE(state) >> 8
 	return fmt.Sprintf("%s%06x", checksumPrefix, checksum)
@@ -147,7 +148,7 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 	manager.Yield() // let more urgent goroutines run first
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	if request.Boot != manager.bootID { // the caller's sequence number is from another process, so start over
+	if request.Boot != manager.bootID { // This is the caller's first exchange with this process, so send all pins from the start.
 		request = syncRequest{All: true}
 	}
 	response := manager.pageOfPins(request)
@@ -220,6 +221,8 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 			manager.needsAdapt = true
 			manager.members[name] = m
 		}
+		// Two things besides its offer decide whether a host blocks DSR: whether it is in the group, and whether it has any DSR state (see
+		// asBlocker). Reevaluate the ports if either has changed.
 		hasReturned := !m.leftAt.IsZero()
 		hadChecksum := m.checksum != ""
 		hasChecksum := checksum != ""
@@ -228,7 +231,7 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 		}
 		m.checksum = checksum
 		m.leftAt = time.Time{}
-		if checksum == "" {
+		if checksum == "" { // The host has no DSR state, so there is nothing to fetch. Forget its last offer.
 			m.syncedChecksum = ""
 			m.offeredPorts = nil
 			m.obstacles = nil
@@ -386,7 +389,7 @@ func (m *member) asBlocker(name string, port uint32) blocker {
 	}
 	usesDSR := m.checksum != ""
 	if hasLeft := !m.leftAt.IsZero(); usesDSR && hasLeft {
-		return blocker{} // The host supports DSR, but cannot offer new ports while it is away.
+		return blocker{} // A host cannot offer new ports while it is away. This one is known to support DSR, so it does not block them.
 	}
 	offerIsKnown := m.syncedChecksum != "" && m.lastError == ""
 	if usesDSR && !offerIsKnown {

@@ -77,7 +77,8 @@ type NetworkAttachment struct {
 	Networks []reach.Network
 }
 
-// port is the state of a service port for which DSR is requested, or which still has DSR connections.
+// port is the state of a service port for which DSR is requested, or which still has DSR connections. Requesting DSR only starts the tests
+// of whether it is possible. shouldEnableDSR decides when it is turned on.
 type port struct {
 	NetworkAttachment
 	requestedDSR *forward.Direct  // nil if DSR is no longer requested
@@ -144,8 +145,9 @@ func (manager *Manager) Adapt(
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track each port that requests DSR, which it does by setting Direct. Also track each port that may still have DSR connections. That is
-	// the case if it has pins, or if it has the flag Masquerade, which the daemon sets for a transition period after DSR was turned off.
+	// Track each port that requests DSR, which it does by setting Direct. Also track each port that may still have DSR connections from
+	// earlier. There are two signs of that: the port has pins, or it has the flag Masquerade. The daemon sets that flag after DSR was turned
+	// off, until those connections have ended ("drained").
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
@@ -185,8 +187,8 @@ func (manager *Manager) switchDSR(key forward.Key, p *port) {
 		p.drain = drainState{turnedOffAt: time.Now()}
 	}
 	p.dsrEnabled = enable
-	// Masquerade means that DSR was turned off recently. If this process has not seen that happen, it happened before this process started.
-	// Other hosts may still have DSR connections, so drain from now on.
+	// The daemon sets Masquerade while the port drains. If turnedOffAt is still zero then, DSR was turned off before this process started.
+	// Other hosts may still have DSR connections, so count the draining from now.
 	if p.service.Masquerade && p.drain.turnedOffAt.IsZero() {
 		p.drain.turnedOffAt = time.Now()
 	}
@@ -210,6 +212,8 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 		p.adapted = s
 		return
 	}
+	// No node gets new connections, because DSR is off or no node is usable. The port still needs DSR rules if it may have old connections.
+	// While scans are pending, such connections may not have been found and pinned yet.
 	mayHaveConnections := p.dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
 	if key.Transport == model.TCP && mayHaveConnections { // A UDP flow can move to another node, but a TCP connection would break.
 		s.Direct = &forward.Direct{} // DSR rules without nodes serve only the existing connections.
@@ -235,11 +239,11 @@ func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	if p.service.Local || manager.localVerdict(p).Obstacle != "" {
 		return false
 	}
-	// Other hosts can keep DSR from being turned on, but they cannot turn it off here.
+	// The other hosts matter only for turning DSR on. Once it is on, it stays on even if another host stops offering the port.
 	if p.dsrEnabled {
 		return true
 	}
-	anotherHostLacksDSR := manager.blockerOf(key).confirmed // A host that merely does not respond is no confirmed blocker.
+	anotherHostLacksDSR := manager.blockerOf(key).confirmed // confirmed is false if the other host has merely not responded
 	return !anotherHostLacksDSR
 }
 
@@ -295,7 +299,7 @@ func (manager *Manager) Run(ctx context.Context) error {
 			checking.Go(func() { manager.runCheck(ctx, job) })
 		}
 		manager.mu.Lock()
-		// Report a change only if this host has DSR state now, or had some in the last round.
+		// needsAdapt is also set when hosts join or leave the group. Ignore it if this host has no DSR state, and had none in the last round.
 		hasOrHadState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0 || lastMetadata != ""
 		changed := manager.needsAdapt && hasOrHadState
 		currentMetadata := manager.stateChecksum() // a checksum of the DSR state, or "" if there is none

@@ -92,8 +92,9 @@ type nodeChoice struct {
 
 // choose updates the choice for a service address, and returns the nodes that get new connections.
 //
-// Normally a node is used until it fails a probe. But during a fallback to NAT, some node must first pass a probe. Otherwise, each time a
-// pod moved to an untested node, clients would again be sent into a network that drops their packets.
+// Normally a node is used until it fails a probe. If all nodes fail, the port falls back to NAT. The fallback ends only when some node has
+// passed a probe; an untested node is not enough. Otherwise, each time a pod moved to an untested node, clients would again be sent into a
+// network that drops their packets.
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
 	// Stop requiring a passed probe after maxHold (10 minutes), because the probes may stay inconclusive forever.
 	requirePass := c.fallsBackToNAT && now.Sub(c.allFailedAt) < maxHold
@@ -102,7 +103,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	for _, n := range nodes {
 		node := n.Address.Addr()
 		f, failing := results.faultOf(node, address)
-		fallbackFault := fault{Node: node, Address: c.cause.Address} // the fault that caused the fallback, applied to this node
+		fallbackFault := fault{Node: node, Address: c.cause.Address} // the kind of fault that caused the fallback, but for this node
 		switch {
 		case failing:
 			if next.reason == "" {
@@ -118,7 +119,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	}
 	if len(chosen) > 0 {
 		if hasUntested {
-			// A node has passed. End the fallback and choose again, now including the untested nodes.
+			// A node has passed, which ends the fallback. Clearing c makes requirePass false, so the second call also chooses the untested nodes.
 			*c = nodeChoice{}
 			return c.choose(address, nodes, results, now)
 		}
@@ -126,7 +127,8 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 		return chosen
 	}
 
-	// No node can be used. If a fallback is running and only untested nodes or no nodes are left, c stays unchanged.
+	// No node can be used. There are three cases. If every node fails, the fallback starts or is renewed. If a fallback is running, and there
+	// are untested nodes or no nodes, c stays unchanged. Otherwise c is cleared.
 	everyNodeFails := len(nodes) > 0 && !hasUntested
 	if everyNodeFails {
 		next.fallsBackToNAT = true

@@ -119,6 +119,7 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 		if pinIsFresh {
 			continue
 		}
+		// An existing pin overrides the hash on every host. So it is renewed, or moved to the flow's node, whatever needsPin says.
 		if pinned || needsPin(s, slots, f) {
 			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(lifetime), createdLocally: true})
 			changed = changed || pinChanged
@@ -127,7 +128,7 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 	return changed
 }
 
-// needsPin reports whether a flow must stay on its node although a host that has not seen the flow would choose another node.
+// needsPin reports whether a flow needs a pin: it must stay on its node, but a host that has not seen the flow would choose another node.
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
 	if !s.Direct.Has(f.Node) { // s.Direct lists the nodes that get new flows.

@@ -83,7 +83,7 @@ func (manager *Manager) localVerdict(p *port) forward.Verdict {
 	t, needed := p.arpTarget()
 	result, probed := manager.arpProbes[t]
 	switch {
-	case p.requestedDSR == nil: // DSR is no longer requested for the port
+	case p.requestedDSR == nil: // The port does not request DSR. It is tracked only because of DSR connections that may remain.
 		return forward.Verdict{}
 	case p.Obstacle != "": // for example, the nodes are not on a directly connected network
 		return forward.Verdict{Obstacle: p.Obstacle}
@@ -103,15 +103,18 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	otherHosts := manager.Members() // the other hosts of the group, by name
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
+	// Run may not have noticed a new host yet. Add an empty entry for it, which offers no ports. No port is then reported as ready before that
+	// host's offer is known.
 	for name := range otherHosts {
-		if manager.members[name] == nil { // a new host offers no ports until Run has fetched its state
+		if manager.members[name] == nil {
 			manager.members[name] = &member{}
 		}
 	}
 	all := map[forward.Key]forward.Verdict{}
 	for key, p := range manager.ports {
 		verdict := manager.localVerdict(p)
-		// blockerOf explains why another host cannot serve the port. Its message is empty if all other hosts can.
+		// If this host is ready, the other hosts decide. blockerOf explains why one of them cannot serve the port, and its message is empty if
+		// they all can. blockedSince measures the grace period.
 		blockedBy := manager.blockerOf(key)
 		if blockedBy.message == "" || !verdict.Ready {
 			p.blockedSince = time.Time{}
@@ -126,7 +129,7 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 			}
 		}
 		verdict.InUse = manager.inUse(key, p) // DSR connections may still exist
-		// Apart from the ARP probes above, each node is probed individually. p.choice holds the outcome.
+		// Each node also has its own periodic test of whether DSR works through it (checks.go). p.choice holds the outcome.
 		verdict.FailingNodes = p.choice.excluded         // the nodes that fail their probes
 		verdict.Fault = p.choice.reason                  // why they fail
 		verdict.FallsBackToNAT = p.choice.fallsBackToNAT // all nodes fail, so the port uses NAT

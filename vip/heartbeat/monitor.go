@@ -20,16 +20,18 @@ const (
 	keptIncarnations = 8
 	// challengesPerInterval is how often a member is challenged while its heartbeats are overdue.
 	challengesPerInterval = 4
-	// largeGroupSize is the number of members at which this host starts to send fewer heartbeats over TCP.
+	// largeGroupSize defines a large group: with at least this many other hosts, this host sends fewer heartbeats over TCP.
 	largeGroupSize = 5
 )
 
 // monitor is the state machine that decides whether the other hosts of the group (the members) are alive. It does no I/O: the caller
 // passes in packets and the current time, and takes the queued events and challenges.
 //
-// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. A heartbeat could be a replay, so a member is
-// Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts are Crashed, Silent (timed out) and Left
-// (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
+// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. Messages and the type DetectorStatus call a
+// channel a "detector".
+//
+// A heartbeat could be a replay, so a member is Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts
+// are Crashed, Silent (timed out) and Left (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
 //
 // For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
 // After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
@@ -45,7 +47,7 @@ type monitor struct {
 	duplicateSelf    member    // stands for another process that uses this host's name, so that it can be challenged like a member
 
 	events      []Event           // undelivered events, oldest first
-	loggedCount int               // how many of the undelivered events have been logged
+	loggedCount int               // the caller has already logged this many events at the start of the queue
 	challenges  []queuedChallenge // challenges to send
 }
 
@@ -87,7 +89,7 @@ type member struct {
 	Member
 	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
 	pastIncarnations []uint64
-	verdict          Kind
+	verdict          Kind      // Up, Crashed, Silent or Left; 0 until the member has responded for the first time
 	verdictTime      time.Time // when the verdict was reached
 	reason           string
 	channels         map[ChannelName]*channelState
@@ -528,8 +530,8 @@ func (m *monitor) handleOwnName(now time.Time, p packet) {
 // reportOwnNameClash reports that another live process uses this host's name.
 func (m *monitor) reportOwnNameClash(now time.Time) {
 	m.duplicateSelf.Host = m.self
-	m.duplicateSelf.incarnation = m.incarnation
-	m.duplicateSelf.nonceCreated = time.Time{}
+	m.duplicateSelf.incarnation = m.incarnation // emit copies this into the event, which is about this host
+	m.duplicateSelf.nonceCreated = time.Time{}  // ends the outstanding challenge, so that a replayed response does not count
 	m.reportClash(now, &m.duplicateSelf, "another process bears the name of this host: give each host a name of its own")
 }
 

@@ -61,11 +61,13 @@ func (t *table) refillAffinityChain() {
 			storeAddress := update(addressMap, t.loadIP(destination, regSpare))
 			storePort := update(portMap, loadPort(destination, regSpare))
 			// isServiceFlow leaves out connections that other software has translated.
-			// The protocol is matched a second time, because "nft list" omits the protocol match that directly precedes the loading of a port. The
-			// listed rule then still has the first match.
+			//
+			// The rule tests the protocol twice on purpose: in match, and again before storePort. "nft list" does not print a protocol test that
+			// directly precedes the loading of a port. With two tests, the printed rule still has the first one.
 			addRule(match, isServiceFlow(), storeAddress, protocol(protocolOf(s.Key)), storePort)
 		}
-		// End the chain for this service's connections. This is a separate rule, so that it also applies if the maps are full.
+		// End the chain for this service's connections, so that they do not reach the rules of a wildcard service below. This is a separate rule,
+		// because the rule above stops early if a map is full.
 		addRule(match, accept())
 	}
 	// Skip the connections that were not translated: (ct status & destinationNAT) == 0. masked computes (value & mask) ^ xor.
@@ -118,7 +120,8 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
 		isValidBackend[ip+port] = true
-		isValidBackend[port] = true // a client that arrived after the address map was read appears only in the port map
+		// A client that arrived between the two reads above is only in the port map, so its backend is just a port. Keep its entry too.
+		isValidBackend[port] = true
 	}
 	for i, set := range affinityMaps(s) {
 		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })

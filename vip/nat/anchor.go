@@ -25,10 +25,12 @@ import (
 
 // anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again. That
 // output includes the anchor. Only this process may change the anchor, so the kernel would normally reject the whole file. But nft drops
-// the trailing space when it reads the name. It therefore creates a separate table, which disappears when nft exits.
+// the trailing space when it reads the name, and therefore creates a separate table. That table is owned by nft's socket, so it disappears
+// when nft exits.
 const anchorName = "headgate_anchor "
 
-// vipSet names the anchor's set of this host's configured virtual IP addresses.
+// vipSet names the anchor's set of the virtual IP addresses from headgate.yaml. Only the rule for services on the wildcard address reads
+// it. Addresses from load balancer pools are left out, because such services do not apply to them.
 const vipSet = "vips"
 
 // The anchor has two more sets. kernelSet holds the address, protocol and port of each forwarded service, such as 192.0.2.1 tcp 5432.
@@ -60,7 +62,7 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network 
 			keysBySet[vipSet][string(address.AsSlice())] = true
 		}
 	}
-	for _, address := range network.Pooled { // Addresses from load balancer pools are virtual too, but do not go into vipSet.
+	for _, address := range network.Pooled { // the addresses from load balancer pools
 		isVirtual[address] = true
 	}
 	for serviceKey, service := range services {
@@ -97,6 +99,8 @@ func (t *table) openAnchor() (err error) {
 	t.addSet(&nftables.Set{
 		Name: anchorWildcardSet, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
 	})
+	// A NAT chain sees only the first packet of a connection. Normally the main table translates that packet, and it is forwarded. So it
+	// reaches this chain on the input hook only if it was not translated, as happens while the main table is missing.
 	priority := *nftables.ChainPriorityNATSource - 20 // A lower number runs earlier, so this precedes the host's usual NAT chains.
 	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, priority)
 	// These expressions load fields of the packet into the first nftables register, from which a set lookup reads its key.
@@ -104,7 +108,8 @@ func (t *table) openAnchor() (err error) {
 	protocolAndPort := loadPortKey(destination, regFirst)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
 	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
-	// For a service on the wildcard address, drop only connections to a virtual IP address for which no local program listens.
+	// The last three rules handle the services on the wildcard address. They let a packet pass if no such service has its port, or if a local
+	// program listens on that port. Otherwise they drop it if it is addressed to a virtual IP address.
 	addRule(notInSet(protocolAndPort, anchorWildcardSet), accept())
 	addRule(hasSocket(), accept())
 	addRule(inSet(destinationIP, vipSet), drop())

@@ -55,9 +55,11 @@ const (
 
 // directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list. The paths are:
 //
-//	packet of a flow in the flow table:  known  -> send -> hand_over
-//	any other packet of a client:        direct -> send -> hand_over
-//	ICMP error:                          error  -> hand_over
+//	fast path, for a flow in the flow table:    known  -> send -> hand_over
+//	slow path, for any other client packet:     direct -> send -> hand_over
+//	ICMP error:                                 error  -> hand_over
+//
+// The fast path runs before connection tracking. The slow path runs after it, and starts in the service's filter chain.
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
 // directPort writes the DSR rules of one service port. It embeds the nftables table that it writes to, and the port's settings.
@@ -139,7 +141,7 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 		Name: p.slotsMap, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
 	})
 	var ready, slotElements []nftables.SetElement
-	marks := p.direct[p.Key].marks // the number of each node, by address
+	marks := p.direct[p.Key].marks // the number of each node, by address; writePins has assigned them
 	for _, n := range p.Direct.Nodes {
 		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}
@@ -230,15 +232,16 @@ func (p directPort) writeSend() {
 	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.AffinityTimeout > 0 {
-		// Also record the node under the client's hash, and then switch back to the flow's hash.
+		// With session affinity, the flow table also has an entry for each client IP, so that the client's next flow finds the same node. Write
+		// that entry. clientHash overwrites the packet's hash, so the second rule restores the flow's hash.
 		addRule(p.nodeIsReady(), p.clientHash(p.sender()), p.recordFlow(max(p.AffinityTimeout, p.idleTimeout())))
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// The rules for a closing connection and for a new one call recordFlow twice: they create the entry with the long openTimeout, and then
-		// shorten it to briefTimeout. The reason is that the kernel remembers the timeout with which an entry was created. If that were
-		// briefTimeout, an established connection would later have more time left than its entry's timeout. nft refuses to load a saved rule set
-		// with such an entry.
+		// nft refuses to load a saved rule set if an entry has more time left than the timeout with which it was created. That would happen if a
+		// SYN created the entry with briefTimeout, and the next packet extended it to openTimeout. So the rules for a closing connection and for
+		// a new one call recordFlow twice. The first call creates the entry with openTimeout, and the second cuts its remaining time to
+		// briefTimeout.
 		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
 		isClosing := inSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
@@ -272,7 +275,7 @@ func (f family) hopLimitOffset() uint32 {
 func (p directPort) writeKnown() {
 	addRule := p.newChain("known")
 	if p.Restricted { // only the clients in the set "sources" may connect
-		// Leave the packets of other clients to the slow path, where the service's filter chain drops them.
+		// The verdict accept only ends the fast path. The packets of other clients then reach the service's filter chain, which drops them.
 		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
 	}
 	// A TCP connection stays on its node, and a SYN takes the slow path. A UDP flow stays only while its node is ready.
@@ -283,9 +286,9 @@ func (p directPort) writeKnown() {
 	}
 }
 
-// writeNodeChoice writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the slot that the
-// packet's hash selects. Two kinds of packets return to the calling chain and use NAT instead: the packets of connections that began with
-// NAT, and the packets of clients on this host.
+// writeNodeChoice writes the chain "direct", the slow path, which picks a node. It tries the flow table, then the pins, and then the slot
+// that the packet's hash selects. Some packets return to the service's filter chain instead, and use NAT. These are the packets of
+// connections that began with NAT, the packets of clients on this host, and new flows while no node is ready.
 func (p directPort) writeNodeChoice() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
@@ -303,13 +306,14 @@ func (p directPort) writeNodeChoice() {
 		}
 		addRule(startsFlow, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
 	}
-	// Without ready nodes, forget the flow, and let the packet return to the service's filter chain.
+	// Without ready nodes, the chain ends here. It forgets the flow, and the packet returns to the service's filter chain.
 	if len(p.Direct.Nodes) == 0 {
 		addRule(p.deleteFlow())
 		return
 	}
 	addRule(startsFlow, count(p.objectName("connections")))
-	// With session affinity, forget the flow's own entry, and do the following lookups with the client's hash.
+	// With session affinity, the client's entry decides, so the following lookups use the client's hash. Delete the flow's own entry first. It
+	// may name another node, and "send" cannot change the node of an existing entry.
 	if p.AffinityTimeout > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
@@ -317,7 +321,7 @@ func (p directPort) writeNodeChoice() {
 	// number, so the rule restores the flow's hash before it goes to "send".
 	pick := func(node part) { addRule(node, p.nodeIsReady(), p.flowHash(p.sender()), send) }
 	pick(lookupNode(p.objectName(flowsMap)))
-	addRule(p.deleteFlow()) // the recorded node, if any, is not ready
+	addRule(p.deleteFlow()) // The recorded node, if any, is not ready. Delete the entry, so that "send" can record another node.
 	pick(lookupNode(p.objectName(pinsMap)))
 	pick(p.nodeBySlot(p.sender()))
 }

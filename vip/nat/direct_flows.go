@@ -37,7 +37,7 @@ const (
 	nodesMap = "nodes" // mark to node address; never shrinks, because removed nodes may still have connections
 )
 
-// directState mirrors the contents of a port's nodesMap and pinsMap.
+// directState mirrors what the kernel has in a port's nodesMap (marks) and pinsMap (pins).
 type directState struct {
 	marks map[netip.Addr]uint32
 	pins  *dsr.Pins
@@ -55,7 +55,7 @@ func (t *table) writePins(s *forward.Service) {
 	if s.Direct == nil { // the service does not use DSR
 		return
 	}
-	pins := t.pins[s.Key]
+	pins := t.pins[s.Key] // the wanted pins, from SetPins; state.pins below are those in the kernel
 	name := serviceObjectName(s.Key, pinsMap)
 	state := t.direct[s.Key]
 	if state == nil {
@@ -177,7 +177,7 @@ func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 	return t.readFlowMap(k, flowsMap)
 }
 
-// IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
+// IsOpen reports whether an entry of the flow table is an established TCP connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
 	// With session affinity, the flow table also has an entry for each client IP. Such an entry has ClientBit in its hash, and is not a flow.
 	isUDPFlow := k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0

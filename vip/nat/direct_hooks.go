@@ -113,9 +113,9 @@ func (t *table) writeDuplicatesHook(addRule func(...part)) {
 // writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path.
 func (t *table) writeKnownHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
-	// vip/pathprobe tests a node by sending it a SYN for the service address. The node's SYN-ACK comes from that address, which this
-	// host has too. The kernel would drop such a packet as a "martian", and log it if log_martians is on.
-	// The prober has already read it at this point, so drop it quietly.
+	// The next rule only keeps the kernel's log quiet. vip/pathprobe tests a node by sending it a SYN for the service address. The node's
+	// SYN-ACK comes from that address, which this host has too. The kernel would drop such a packet as a "martian", and log it if log_martians
+	// is on. The prober reads it from a packet socket, which gets packets before nftables does, so the rule can safely drop it.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
 	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet) // kernelSet lists the services that the kernel forwards
@@ -126,8 +126,8 @@ func (t *table) writeKnownHook(addRule func(...part)) {
 // loopbackIndex is the index of the interface lo in every network namespace.
 const loopbackIndex = 1
 
-// writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports. The chain skips errors that
-// belong to a tracked connection, because DSR connections are not tracked.
+// writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports. DSR connections have no conntrack entries. So an error that
+// conntrack relates to a connection is not about DSR, and the chain skips it with the verdict accept.
 func (t *table) writeErrorHook(addRule func(...part)) {
 	lowestICMPType, highestICMPType := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {

@@ -111,9 +111,9 @@ func (r *Rules) Intact() bool {
 	return intact
 }
 
-// Apply brings the kernel in line with the services, which must be valid according to Service.Check. It re-examines the sysctls only if n
-// is a different pointer than in the last call. If an address family has neither services nor pooled addresses, Apply removes its table and
-// restores its sysctls.
+// Apply brings the kernel in line with the services, which must be valid according to Service.Validate. It compares n with the last call's
+// Network only by pointer, so pass a new pointer to have the sysctls examined again. If an address family has neither services nor pooled
+// addresses, Apply removes its table and restores its sysctls.
 func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
 	var errs []error
 	for i, t := range r.tables {
@@ -154,7 +154,7 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 			forwards = forwards || !s.Local
 		}
 		if s.Local {
-			t.allowDraining(key.Address.Addr())
+			t.allowDraining(key.Address.Addr()) // The local process may still have connections after the address has moved away.
 		}
 	}
 	// Once forwarding is on, keep it on for as long as the table exists. A service may have switched from forwarding to a local process, and
@@ -184,7 +184,8 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	return t.updateServices(services)
 }
 
-// allowDraining records addresses that local processes serve, so that vip/drain may pass their packets to another host after a move.
+// allowDraining records addresses on which local processes may have connections, so that vip/drain may pass their packets to another host
+// after a move. It skips the wildcard address, and addresses of the other family.
 func (t *table) allowDraining(addresses ...netip.Addr) {
 	for _, a := range addresses {
 		if t.hasFamilyOf(a) && !a.IsUnspecified() {
@@ -232,7 +233,8 @@ func (r *Rules) configure(i int, n *Network) error {
 			routing = plan
 		}
 	}
-	// Rewrite the chains that restrict forwarding and that mark packets for routing, if their inputs have changed.
+	// Rewrite the chains that restrict forwarding and that mark packets for routing, if their inputs have changed. spreadChanged is also true
+	// for a new table, which has no such chains yet.
 	if spreadChanged || !t.forwarding.equal(nextChanges.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
 		t.forwarding = nextChanges.Forwarding[i]
 		t.sourceRouted = routing.networks
@@ -296,7 +298,7 @@ func (t *table) fillAddresses(n *Network) {
 	t.replaceSet(hardwareSet, hardware)
 	t.replaceSet(pooledSet, pooled)
 	t.replaceSet(allVIPsSet, shared)
-	t.allowDraining(n.VIPs...)
+	t.allowDraining(n.VIPs...) // Any local program may listen on a configured address, even without a service.
 	t.replaceSet(drainableSet, t.drainable)
 }
 
@@ -305,6 +307,8 @@ func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
 	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) { // this package has turned forwarding on somewhere
 		s := t.forwardingSysctls()
+		// Do not simply turn forwarding off in old. If the administrator has since enabled it globally, neededScope is empty, and forwarding
+		// stays on.
 		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
 			return err
 		}

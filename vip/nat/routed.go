@@ -25,8 +25,8 @@ const (
 	spreadChain         = "spread" // the source NAT for spread addresses
 )
 
-// addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
-// cannot look it up in a set.
+// addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, instead of looking it
+// up in a set. The nftables library encodes such a lookup in a form that crashes "nft list".
 type addrRange struct{ first, last netip.Addr }
 
 // matches returns the expressions that test whether a loaded address is in the range.
@@ -96,8 +96,9 @@ func (t *table) writeSNATToVIP() {
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
-	// On other VIPs, TCP may use any source port from lowestPort on. The last rule covers UDP: it sets the source address to the connection's
-	// original destination, and leaves the choice of the port to the kernel.
+	// The remaining VIPs are not spread, so this host need not share their ports with other hosts. TCP may use any source port from lowestPort
+	// (16384) on. The last rule covers UDP: it sets the source address to the connection's original destination, which is the VIP, and leaves
+	// the choice of the port to the kernel.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
@@ -148,8 +149,8 @@ func (t *table) writeClassification() {
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	// First the connections that this host knows. A forwarded connection stays here. For another tracked TCP connection, vip/drain looks for a
-	// socket. Any other tracked flow stays here.
+	// First the connections that conntrack knows. One that this host forwards to a backend stays here. A TCP connection that is not forwarded
+	// keeps the mark Unclassified, so that vip/drain looks for its socket. A flow of any other protocol stays here.
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)
@@ -164,7 +165,8 @@ func (t *table) writeClassification() {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
 		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}
-	// On a configured VIP, a local socket takes precedence. Any other packet to a port in the NAT source range may be a backend's reply.
+	// The packet is for no service. On a VIP from the configuration, it may still be for a local program, so keep the mark Unclassified if
+	// there is a socket. Otherwise it may be a backend's reply, if its port is one that NAT uses as a source port (lowestPort or above).
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
 	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.PossibleReply), accept())
 }

@@ -16,7 +16,8 @@ import (
 // service of a packet, and go to those chains.
 //
 // A rule is a list of parts, which are nftables matches and actions. For example, addRule(t.destinationIn(pooledSet), goTo("closed")) is
-// "ip daddr @service_addresses goto closed". isServiceFlow() matches the connections that these rules have translated.
+// "ip daddr @service_addresses goto closed". isServiceFlow() matches the connections that these rules have translated. accept() ends only
+// the current base chain, so the packet still passes all later chains and firewalls.
 //
 // The rules also cooperate with the package vip/drain. When a virtual IP address (VIP) has moved to this host, its old connections still
 // live on the previous host. vip/drain has its own nftables table, which passes a packet on to the previous host if no local socket belongs
@@ -33,7 +34,7 @@ const (
 
 // These sets and maps hold services, by address, protocol and port.
 const (
-	serviceSet = "services"  // all services; the maps have the same keys, but before Linux 6.5, a rule cannot use a map as a set
+	serviceSet = "services"  // all services; it repeats the keys of the two maps, because a rule cannot use a map as a set before Linux 6.5
 	kernelSet  = "in_kernel" // services that the kernel forwards, as opposed to a local process
 	screenMap  = "screens"   // jumps to a service's chain "screen"
 	pickMap    = "picks"     // jumps to a service's chain "pick"
@@ -182,7 +183,7 @@ func (t *table) writeExemption() {
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
 	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix), notInSet(t.loadServiceKey(destination), serviceSet),
 		setDrainMark(drain.Exempt), accept())
-	// Exempt possible replies from backends, unless a local socket has the port.
+	// Exempt possible replies from backends. If a local socket takes the packet, it is no such reply, so the first rule leaves it unmarked.
 	addRule(mayBeReply(), hasSocket(), accept())
 	addRule(mayBeReply(), setDrainMark(drain.Exempt))
 }
@@ -236,15 +237,17 @@ func (t *table) writeStrayReplies() {
 // writeIncomingScreen writes the base chain for the packets that arrive from the network.
 func (t *table) writeIncomingScreen() {
 	addRule := t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	// vip/drain gives the mark Unclassified to the packets for VIPs that are announced over BGP. classificationChain refines that mark.
+	// VIPs that are announced over BGP use a third mark. vip/drain gives their packets the mark Unclassified, and classificationChain may
+	// replace it, depending on whether conntrack knows the packet's connection.
 	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: classificationChain}})
+	// Replies are not filtered here, and the chain "count_replies" counts them.
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
 
 	// Suppose that a local process listens on the VIP itself. vip/drain then finds the listening socket and keeps the packet, even if the
 	// packet belongs to a connection of the previous host. Conntrack can recognize such a packet: it is not a SYN, but its flow is unknown.
-	// Mark it as Foreign.
+	// markForeign adds a rule that marks it as Foreign. Its argument selects the destinations on which a local process may listen.
 	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	markForeign := func(mayHaveListener part) {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
@@ -284,7 +287,8 @@ func (t *table) writeTranslation() {
 	addRule(isLocal(destination, expr.CmpOpNeq), accept())
 	t.dispatchToService(addRule, destination, pickMap, nil)
 
-	// Count the new connections that all firewalls have let through.
+	// Count the new connections that all firewalls have let through. writeForward counts them before the firewalls, so the difference between
+	// the two counters reveals a firewall that drops them.
 	const afterFirewalls = 1000
 	addRule = t.resetBaseChain("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, afterFirewalls)
 	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(afterFirewallCounter))

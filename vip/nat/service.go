@@ -216,7 +216,7 @@ func lastAddress(p netip.Prefix) netip.Addr {
 func (t *table) writePick(s *forward.Service) []string {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
-		addRule(t.recordPort(portsBeforeFirewall)) // for the detection of blocking firewalls
+		addRule(t.recordPort(portsBeforeFirewall)) // Another set records the port after the host's firewall, which reveals blocked ports.
 		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
@@ -225,8 +225,9 @@ func (t *table) writePick(s *forward.Service) []string {
 
 	// Set the bit conntrack.Mark, which identifies the connection as headgate's.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
-	// A connection with the bit conntrack.Active may reach its backend with the virtual IP address as its source. Without that bit, source NAT
-	// gives it the host's own address, which is what Masquerade asks for.
+	// The bit conntrack.Active is read later, by the chain that chooses the source address (writeSource). A connection with the bit may reach
+	// its backend with the virtual IP address as its source. Any other connection gets the host's own address. So to implement Masquerade, it
+	// is enough to leave the bit unset.
 	if !s.Masquerade {
 		addRule(t.destinationIn(allVIPsSet), markFlow(conntrack.Active))
 	}

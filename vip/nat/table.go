@@ -40,8 +40,9 @@ type table struct {
 	conn              *nftables.Conn // nil while the kernel's state is unknown
 	socket            *netlink.Conn  // the socket of conn, for setting deadlines
 	transactionWeight int            // the size of the pending transaction
-	// addAffinityRule appends to the chain that records the session affinity of all services. A change to a service empties that chain.
-	// The field is set from then on, until the chain has been refilled at the end of the update.
+	// addAffinityRule appends a rule to the chain that records the session affinity of all services. Before a service's rules change,
+	// clearAffinityChain empties that chain and sets this field. At the end of the update, refillAffinityChain writes the rules and resets it
+	// to nil.
 	addAffinityRule func(...part)
 	err             error // the first error in the pending transaction
 
@@ -65,8 +66,8 @@ type table struct {
 	drops        dropDetector // notices connections that a firewall drops
 
 	// With direct server return (DSR), a hash picks a node for each flow, and the node replies to the client without passing this host.
-	pins           map[forward.Key]*dsr.Pins    // the flows that should go to another node than the hash says
-	direct         map[forward.Key]*directState // the pins and node numbers that are in the kernel
+	pins           map[forward.Key]*dsr.Pins    // the wanted pins; a pin keeps a flow on another node than the hash says
+	direct         map[forward.Key]*directState // the pins and node numbers that are already in the kernel
 	directChanged  bool                         // DSR was turned on or off for a port, so its base chains must be rewritten
 	directUnhooked bool                         // the base chains for DSR are currently removed
 }
@@ -247,7 +248,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			continue
 		}
 		t.writeService(s)
-		if known && HasAffinity(s) {
+		if known && HasAffinity(s) { // Only a service that was already in the kernel can have clients that are tied to former backends.
 			changedWithAffinity = append(changedWithAffinity, s)
 		}
 		if err := t.commitIfFull(); err != nil {

@@ -33,7 +33,9 @@ func Dump(r *compose.Result) []byte {
 	for _, s := range r.Model.Streams { // forwarded TCP and UDP ports
 		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n",
 			s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
-		if s.Listener != "" { // The stream belongs to a Gateway listener. KernelCanForward means that the kernel forwards it instead of nginx.
+		if s.Listener != "" { // The stream belongs to a Gateway listener.
+			// "kernel" is false if the stream process must serve the port. "names" lists all hostnames of a TLS route, and ServerName above is the
+			// first of them.
 			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.KernelCanForward(), s.ServerNames, s.Certificates)
 		}
 		for _, b := range s.Backends { // "proxy" is the version of the PROXY protocol.

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// List is a set of clients, given by IP networks and countries. In the proxy, the Lua method client_among tests a request against it. Other
-// policy blocks, such as allow, use it too. The tag show:"plain" marks the fields that hold no secret, and may be displayed.
+// List is a set of clients, given by IP networks and countries. The proxy tests whether a request's client IP is in it. Other policy
+// blocks, such as allow, use the type too. The tag show:"plain" marks the fields that hold no secret, and may be displayed.
 type List struct {
 	// All is set if the networks cover every address. Otherwise Addresses is the name under which the networks are pushed
 	// to the proxy, or "" if there are none.
@@ -115,6 +115,7 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l.All {
 		networksID = "all " + networksID
 	}
-	// Add takes the name, the value and the default. The value of AddSecret is compared, but never shown.
+	// Add takes the name, the value and the default. The ID is no secret, but AddSecret does what is needed here: its value is compared, but
+	// never shown. AddSecret keeps a value only if it starts with HashPrefix.
 	return s.Add(name, l.String(), "").AddSecret("networks in "+name, filter.HashPrefix+networksID)
 }

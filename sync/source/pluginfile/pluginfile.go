@@ -82,9 +82,9 @@ func analyze(p *snapshot.Plugin) *Error {
 	if len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
-	// A plugin is Finite if its own code cannot run forever. That is certain if it has no loops, and no functions besides its hooks. Each
-	// inline hook, such as `access = function(r) … end`, contains the keyword "function" once. So the number of loop and function keywords
-	// must equal the number of inline hooks.
+	// A plugin is Finite if its own code cannot run forever, so that the proxy can run it without a CPU limit. That is certain if it has no
+	// loops, and no functions besides its hooks. Each inline hook, such as `access = function(r) … end`, contains the keyword "function"
+	// once. So if the source has exactly as many loop and function keywords as inline hooks, it has no loop and no other function.
 	allHooksInline := inlineHooks == len(p.Hooks)
 	p.Finite = allHooksInline && countLoopsAndFunctions(p.Source) == inlineHooks
 	return nil

@@ -35,7 +35,8 @@ type Conf struct {
 	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
 
-	// CA names the ConfigMap with the server's CAs. CASetting identifies the policy's field "ca", for error messages.
+	// CA names the ConfigMap with the server's CAs. CASetting identifies the policy's field "ca", for error messages. Their package, claim,
+	// describes what a Kubernetes object asks of the gateway. It has nothing to do with the identity claims above.
 	CA        claim.Ref     `json:"-"`
 	CASetting claim.Setting `json:"-"`
 }
@@ -79,7 +80,8 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	return c
 }
 
-// Resolve looks up the server's upstream and CAs. Unlike with the annotation auth-url, the server's certificate is verified.
+// Resolve looks up the server's upstream and CAs, and sets Verified, so that the proxy verifies the certificate of an https server. The
+// annotation auth-url does not verify it.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	ca, err := call.ReadCABundle(env, c.CA, c.CASetting)
 	if err != nil {
