@@ -54,8 +54,8 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 	if err != nil {
 		return 0, err
 	}
-	// A collection has a variable cost, for freeing garbage, and a fixed cost. The requests pay all of the variable cost. They pay the fixed
-	// cost in proportion to the collections that their garbage would have triggered, such as 0.05 of one.
+	// The cost of a collection has two parts. Freeing the garbage is caused by the requests, so all of that is added. The fixed cost is added
+	// only as often as their garbage would have triggered a collection. For example, cycles = 0.05 adds a twentieth of it.
 	costOfFreeingGarbage := gcAfterLoad.instructions - emptyGC.instructions
 	shareOfFixedCost := gcAfterLoad.cycles * emptyGC.instructions
 	instructions += costOfFreeingGarbage + shareOfFixedCost
@@ -154,10 +154,12 @@ func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
 // collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles. The text ends with an
 // extra brace, which closes the http block of nginx.conf.
 //
-// Lua starts a GC cycle after allocating live * (pause/100 - 1). For example, with 10 MB of live data and a pause of 200, 1 MB of garbage
-// accounts for 0.1 cycles. The handler runs two cycles, because objects with finalizers are only freed by the second. gcCost counts such a
-// pair as one collection, so the handler halves the 0.1. The pause can only be read by setting it, so the handler sets it and restores it
-// at once.
+// The handler computes cycles in these steps:
+//   - It calls collectgarbage twice, because only the second call frees objects with finalizers. The garbage is then before - live.
+//   - It reads the GC's setting "pause". That is only possible by setting it, so the handler sets it and restores it at once.
+//   - Lua starts a GC cycle after allocating live * (pause/100 - 1). With 10 MB of live data and a pause of 200, that is every 10 MB.
+//     So 1 MB of garbage would have triggered 0.1 of Lua's cycles.
+//   - It halves that number, because the measured collection consists of two of Lua's cycles. The response is 0.05.
 const collectorServer = `    server {
         listen %s;
         access_log off;

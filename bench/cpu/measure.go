@@ -61,7 +61,9 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 	}
 	warmUpSteps := r.load.warmUpSteps
 	if !opts.countsInstructions(r.row) {
-		warmUpSteps /= 3 // A timed run has so many requests that late JIT compilation does not matter.
+		// The full warm-up lets LuaJIT finish compiling before a few steps are counted. A timed run has so many requests that late compilation
+		// does not matter.
+		warmUpSteps /= 3
 	}
 	for _, target := range sides {
 		// warmUpSteps assumes one hostname. Add one step for each further hostname, because headgate decodes a hostname's routes on first use.
@@ -92,7 +94,8 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 // readMemory stores the memory use of each side in r.memory.
 func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
-		pids, err := target.processes.processes(ctx) // the proxy's workers, plus its master and daemon if it has them
+		// The field processes describes the running proxy. Its method of the same name lists the workers, and any master and daemon.
+		pids, err := target.processes.processes(ctx)
 		if err != nil {
 			return err
 		}

@@ -13,8 +13,13 @@ import (
 	"headgate/bench/stage"
 )
 
-// A rowResult holds the measurements of one table row, which compares two proxies ("sides"). It has either samples of CPU time or counts
-// of instructions. Each measurement is an array with one value per side, at these indexes.
+// This file prints the rowResults. A rowResult holds the measurements of one table row, which compares two proxies ("sides"). Its unit says
+// what is compared:
+//   - ratioOfCPU: the candidate's CPU time per request, divided by the base's. The measurements are in the field samples.
+//   - ratioOfInstructions: the same ratio for instructions. The measurements are in the field counts.
+//   - extraInstructions: the candidate's instructions minus the base's, also from counts.
+//
+// Each measurement is an array with one value per side, at these indexes.
 const (
 	baseSide      = 0
 	candidateSide = 1
@@ -115,7 +120,8 @@ func jsonSummary(opts options, results []rowResult) object {
 			counts[measured.key] = measured.instructions()
 			summary["instructions"] = counts
 		}
-		// If -instructions has made a CPU time row count instructions, skip the row here. Its key in the summary stands for CPU time.
+		// A row's own key must always have the same unit. So if the flag -instructions has made a row count instructions instead of CPU time, the
+		// row appears only under "instructions".
 		if measured.hasUsualUnit(opts) {
 			if opts.features || opts.gateway {
 				features[measured.key] = measured.spread()
@@ -189,7 +195,7 @@ func heading(ctx context.Context, opts options) figure.Heading {
 	return h
 }
 
-// spread returns the minimum, median and maximum of the row's metric: candidate/base, or the difference in instructions.
+// spread returns the minimum, median and maximum of the row's results, in its unit. Only one of r.samples and r.counts has entries.
 func (r rowResult) spread() figure.Spread {
 	var values []float64
 	for _, s := range r.samples {

@@ -18,16 +18,17 @@ import (
 const scrapedHosts = 3000
 
 // scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape with that in headgate 0.4, and checks
-// that both versions report the same series. The target (budget) is a quarter of the old release's time.
+// that both versions report the same series. opts.release is the binary of 0.4, which the code calls "release" or "theirs".
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
+	// The target (budget) for both comparisons below is a quarter of the old release's CPU time. The keys are those of the ratios.
 	results.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
 	}
 	return errors.Join(
-		// Compare once with the default metrics, and once with the additional metrics of ingress-nginx. For the key "cpu", addComparison records
-		// both CPU times, and their ratio as cpu_release.
+		// Compare once with the default metrics, and once with the additional metrics of ingress-nginx. addComparison records both CPU times and
+		// their ratio. The key of the ratio joins its first and third argument, as in cpu_release.
 		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
 			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
 		}),

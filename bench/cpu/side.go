@@ -30,9 +30,11 @@ type side struct {
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
 type proxyStarter func(context.Context, side) (worker, error)
 
-// worker describes the processes of a running proxy that handle requests.
+// worker describes a running proxy. Despite its name, it covers all of the proxy's processes. The name comes from the processes whose CPU
+// time is measured: nginx's workers, or the only process of a proxy such as HAProxy.
 type worker struct {
-	// pids returns their process IDs. It is called before and after each load, because a replaced worker invalidates the sample.
+	// pids returns the IDs of the measured processes. It is called before and after each load, because a replaced process invalidates the
+	// sample.
 	pids func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
@@ -44,7 +46,7 @@ type worker struct {
 	gateway *edge.Gateway
 }
 
-// processes lists the workers, and the master and the daemon if the proxy has them.
+// processes is like pids, but adds nginx's master and headgate's daemon if the proxy has them.
 func (w worker) processes(ctx context.Context) ([]int, error) {
 	pids, err := w.pids(ctx)
 	if w.masterPID != 0 {

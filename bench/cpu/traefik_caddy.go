@@ -144,7 +144,7 @@ func caddyRoutes(s site) (routes []object) {
 func (s side) accessLogFile() string { return filepath.Join(s.stage.Dir, s.name+"-access.log") }
 
 // servers returns one JSON object for each endpoint of an upstream. For example, the field "url" and the prefix "http://" give objects such
-// as {"url": "http://10.244.0.1:9000"}.
+// as {"url": "http://10.244.0.2:9000"}.
 func (s site) servers(upstream int, field, prefix string) []object {
 	list := make([]object, s.endpoints)
 	for i := range list {

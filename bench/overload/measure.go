@@ -204,10 +204,12 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// floodClientCount returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
+// floodClientCount returns how many clients it takes to demand twice the proxy's capacity of opts.connections. A slow client occupies one
+// connection. A client of the hung Service occupies two, its own and one to the backend. With HTTP/2, such a client is only a stream on a
+// shared connection, so it counts as one.
 func (b *bench) floodClientCount(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
-		return b.opts.connections // Half as many clients suffice, because each also takes a connection to the backend.
+		return b.opts.connections
 	}
 	return 2 * b.opts.connections
 }
@@ -258,7 +260,7 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	rampUpTime := b.rampUpTime()
-	// A rejected client retries after rampUpTime. So clients keep arriving at the same rate as during the ramp-up.
+	// A rejected client retries after rampUpTime. The first attempts are spread evenly over that period, so the retries are too.
 	f := &flood.Flood{RetryAfter: rampUpTime}
 	var rampingUp sync.WaitGroup
 	rampingUp.Go(func() { b.rampUp(ctx, f, overload, rampUpTime) })

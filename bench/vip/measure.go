@@ -246,6 +246,7 @@ func (r *eventRunner) events() []event {
 			key: "planned_stop", minDuration: minObservation, fault: func(t testing.TB) { c.Stop(t, owner) }, repair: start,
 			failbackKey: "preferred_returns",
 		},
+		// Despite its key, this event kills the failover process. For headgate, that is the VIP process and not the daemon.
 		{key: "kill_daemon", slow: true, minDuration: deadTime, fault: func(t testing.TB) { c.Kill(t, owner) }, repair: r.restart},
 		{ // kills the failover process and nginx
 			key: "kill_both", minDuration: minObservation, fault: func(t testing.TB) { c.KillBoth(t, owner) },
@@ -352,7 +353,9 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	}
 }
 
-// collectUntilRecovered collects the clients' connection attempts until no recent attempt has failed, or until the deadline.
+// collectUntilRecovered collects the clients' connection attempts in rounds, until a round has no recent failure, or until the deadline.
+// Each round lasts MaxAttemptTime, which is the longest that one attempt can take. A failure is recent if its attempt began after
+// recentSince. So the first round ignores attempts from before this call, which may still time out although the outage is over.
 func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (ipv4, ipv6 []viplab.Attempt) {
 	t.Helper()
 	ipv4Client, ipv6Client := r.clients[0], r.clients[1]
@@ -366,8 +369,8 @@ func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (i
 		if !stillFailing || time.Now().After(deadline) {
 			return ipv4, ipv6
 		}
-		// An attempt that is still running may have begun up to MaxAttemptTime ago. If it fails, that must count as a recent failure in the next
-		// round.
+		// TakeAttempts returns only attempts that have ended. One that is still running began at most MaxAttemptTime ago, and the next round must
+		// count it if it fails.
 		recentSince = time.Now().Add(-viplab.MaxAttemptTime)
 	}
 }

@@ -69,8 +69,11 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		return err
 	}
 	var table figure.Table
+	// "by" is the failover implementation, and "dual" is the time in which both hosts had the VIP. "not over" counts the repetitions in which
+	// clients were still failing when the observation ended.
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
 	result := map[string]any{}
+	// measured.headgate and measured.keepalived are the failovers of a VIP that is announced by ARP. A nil entry was not measured.
 	result["keepalived"] = map[string]outageSummary{} // stays empty if keepalived was not measured
 	for _, s := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
 		if s == nil {
@@ -106,6 +109,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	result["planned_moves"] = measured.moves
 	result["flows_survived"] = survivalRate(measured.headgate)
 	result["false_failovers"] = measured.falseFailovers
+	// flaps counts the moves of the VIP after three hosts have started at once. While CPU hogs run, falseFailovers counts its moves, and
+	// falseDetections counts how often a healthy host was declared dead.
 	if _, err := fmt.Fprintf(out, `
 open connections that survived planned_stop   headgate %s, keepalived %s
 planned moves among 3 hosts                   %s

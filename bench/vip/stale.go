@@ -70,7 +70,8 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	defer clients.Stop()
 	awaitRecovery(t, clients) // Wait until the clients are served without failures.
 
-	// Block the API server for the owner. The clients have the same IP address as the API server, so the rules exempt the owner's port 80.
+	// Cut the owner off from the API server. These rules run on the owner, and drop the TCP packets to and from the API server's IP address.
+	// The clients use that IP address too, so packets on the owner's port 80 are let through.
 	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }

@@ -44,8 +44,8 @@ type Daemon struct {
 	StoredUpstreams func() ([]luastate.StoredUpstream, error)
 }
 
-// Guard probes the endpoints of clusters that cannot be read, and removes the quarantined ones from what is served. It is safe for
-// concurrent use.
+// Guard probes the endpoints of clusters that cannot be read, and removes the quarantined ones from what is served. It is a separate
+// component from the loss guard, whose state it only reads. It is safe for concurrent use.
 type Guard struct {
 	*layers.Notifier // provides Notify, which makes the daemon rebuild the proxy's configuration
 
@@ -96,8 +96,9 @@ func (g *Guard) Component() component.Component {
 	return c
 }
 
-// Over implements layers.Layer, the interface through which components add objects to the daemon's snapshot. The Guard adds none. It
-// implements the interface only because the daemon rebuilds the proxy's configuration whenever a layer calls Notify.
+// Over implements layers.Layer, the interface through which components add objects to the daemon's snapshot. The Guard adds none, and
+// returns true to say that it has nothing to load. It is a layer only because the daemon rebuilds the proxy's configuration whenever a
+// layer calls Notify.
 func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
 
 // Conditions returns the health condition that reports the quarantined endpoints, or an empty list if there are none.
@@ -162,7 +163,8 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// updateQuarantine updates the quarantine from the probe results. It also handles a case that needs no probe:
+// updateQuarantine updates the quarantine from the probe results. unconfirmed has the clusters whose served endpoints may be outdated. The
+// function also handles a case that needs no probe:
 //
 //  1. The daemon restarts, and the proxy keeps sending shop's requests to the stored endpoint 10.244.1.7.
 //  2. The cluster lists so few objects that the loss guard withholds the listing, so the stored endpoints stay in use.
@@ -207,9 +209,10 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 	clusters, _ := g.daemon.Clusters()
 	for name, cluster := range clusters {
 		connection := cluster.Watch.Health()
+		// In the first branch, the cluster cannot be read. In the second, it can, but its loss guard is holding back a mass deletion.
+		// EndpointsListedDuringHold then returns the endpoints that the cluster really lists, and otherwise nil.
 		if !connection.Healthy || !connection.Synced {
 			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
-			// The listing is nil unless the loss guard is holding back a mass deletion.
 		} else if listing, report := cluster.LossGuard.EndpointsListedDuringHold(); listing != nil {
 			unconfirmed[name] = clusterState{ownersByAddress: listing, listingWithheld: report.Withheld}
 		}

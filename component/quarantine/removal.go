@@ -14,7 +14,8 @@ import (
 // A "build" translates the Kubernetes objects into that configuration. Guard is the component that probes the endpoints and keeps the
 // list g.quarantined. It filters the result of each build before the proxy gets it.
 
-// currentView returns the upstreams of the last build. Before the first build, it returns the stored upstreams that the proxy still serves.
+// currentView returns the upstreams that lead into a cluster, including their quarantined peers. It takes them from the last build. Before
+// the first build, it takes the stored upstreams that the proxy still serves.
 func (g *Guard) currentView() servedView {
 	var view servedView
 	_, view.homeCluster = g.daemon.Clusters() // the name of the "home" cluster, which defines the routes
@@ -79,11 +80,15 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	return &next
 }
 
-// CorrectStored removes the quarantined peers while the daemon cannot build yet and the proxy still serves the stored upstreams. It
-// returns replacement upstreams for nginx, keyed by their names in the proxy, and the addresses that TCP and UDP services must not
-// use. Both are nil if nothing was ever quarantined.
+// CorrectStored applies the quarantine before the first build, for example after a restart during an outage of the cluster. The proxy then
+// still serves the upstreams that were stored on disk.
+//
+// upstreams has a replacement for each stored upstream that leads into a cluster, keyed by its name in the proxy. That includes upstreams
+// without a quarantined peer, so that a peer comes back when its quarantine ends. excluded has the addresses that TCP and UDP services must
+// not use. Both results are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
-	// g.Version comes from the embedded Notifier, and increases with each change of the quarantine.
+	// g.Version starts at 1, and increases with each change of the quarantine. An empty list would not do as a test, because it may also mean
+	// that all quarantines have just ended.
 	const initialVersion = 1
 	if g.Version() == initialVersion {
 		return nil, nil

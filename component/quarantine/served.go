@@ -17,7 +17,7 @@ import (
 // may now belong to a pod of bank/db. The quarantine stops the traffic to such addresses.
 //
 // It looks only at "unconfirmed" clusters, for which the proxy's endpoints may be outdated. Either such a cluster cannot be read, or so
-// many objects are missing from its latest listing that the daemon withholds that listing and keeps serving the old objects.
+// many objects are missing from its latest LIST responses (the "listing") that the loss guard keeps serving the old objects.
 //
 // An upstream is a port of a Service, and its peers are the addresses that the proxy connects to. An Endpoint is such an address
 // together with the name of its cluster.
@@ -27,10 +27,10 @@ type servedView struct {
 	upstreams []*model.Upstream
 	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
 	backends []*reach.Backend
-	objects  *snapshot.Snapshot
+	objects  *snapshot.Snapshot // the Kubernetes objects, for looking up Services and Nodes
 	// homeCluster is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
 	homeCluster string
-	// fromStoredState is set if the upstreams were saved before the daemon's start. The field objects may then lack their Services.
+	// fromStoredState is set if the upstreams were saved before the daemon's start. Their Services may then be missing from objects.
 	fromStoredState bool
 }
 
@@ -48,19 +48,21 @@ func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 	return service
 }
 
-// leadsToACluster reports whether an upstream's peers are in a cluster. It is false for ExternalName Services and for Services from
-// `headgate apply`, which a rebuilt cluster does not affect.
+// leadsToACluster reports whether an upstream's peers are in a cluster, so that a rebuild can affect them. That is not so for a Service
+// from `headgate apply`, or for an ExternalName Service that names a server elsewhere.
 func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	service := v.findService(u)
 	if service == nil || service.Type == snapshot.ServiceExternalName {
-		return !u.Outside // Outside is set if some peers may be outside the cluster.
+		// The Service does not tell where the peers are, so rely on the upstream. Outside is set if some peers may be outside the cluster.
+		return !u.Outside
 	}
 	return !service.Applied()
 }
 
-// mayBeExternalName reports whether it is unknown if a stored upstream leads to an external name, or to pods from a hand-written
-// EndpointSlice. Both are stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed.
-// One of its addresses is still quarantined if the cluster lists that address for a pod of another Service.
+// mayBeExternalName reports whether a stored upstream is ambiguous. The flag Outside is set both for an ExternalName Service, and for a
+// Service with a hand-written EndpointSlice, which may list pods. If the Service is not known, the two cannot be told apart.
+//
+// Such an upstream is not probed. One of its addresses is quarantined only if the cluster lists it for a pod of another Service.
 func (v servedView) mayBeExternalName(u *model.Upstream) bool {
 	return v.fromStoredState && u.Outside && v.findService(u) == nil
 }
@@ -73,7 +75,7 @@ func (v servedView) withoutUnaffected() servedView {
 
 func (v servedView) endpointOf(u *model.Upstream, p model.Peer) Endpoint {
 	e := Endpoint{Address: p.Address}
-	// In an upstream that spans several clusters, a peer's Cluster is an index into Shares.
+	// u.Clusters is set if the upstream spans several clusters. Shares then has one entry for each, and p.Cluster is the index of the peer's.
 	if u.Clusters != nil && u.Clusters.Shares[p.Cluster].Name != v.homeCluster {
 		e.Cluster = u.Clusters.Shares[p.Cluster].Name
 	}
@@ -92,7 +94,7 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 	}
 }
 
-// probeTargets returns the endpoints to probe in the clusters whose current state is unknown. UDP ports cannot be probed.
+// probeTargets returns the endpoints to probe in the unconfirmed clusters. UDP ports cannot be probed.
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
@@ -138,8 +140,9 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// findReassignedEndpoints returns the served endpoints whose address has been given to another Service, according to a listing that the
-// daemon withholds. The served upstreams do not name their pods, so only Services can be compared.
+// findReassignedEndpoints returns the served endpoints whose address now belongs to another Service. It matters only if the loss guard
+// withholds a cluster's listing as a whole, so that the proxy still serves the upstreams from before the daemon's start. Those upstreams do
+// not name their pods, so only Services can be compared.
 func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
 	// Several upstreams may use one endpoint. It counts as reassigned only if none of their Services still has it.
 	inListing, stillOwned := map[Endpoint]bool{}, map[Endpoint]bool{}
@@ -151,7 +154,7 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 		}
 		isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
 		if v.mayBeExternalName(u) && !slices.ContainsFunc(owners, isPod) {
-			continue // several Services may share a server outside the cluster
+			continue // The address is no pod, but perhaps a server outside the cluster, which several Services may share.
 		}
 		inListing[e] = true
 		if slices.ContainsFunc(owners, func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }) {

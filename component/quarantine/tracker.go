@@ -28,14 +28,15 @@ type Endpoint struct {
 	Address netip.AddrPort `json:"address"`
 }
 
-// clusterState describes an "unconfirmed" cluster, whose served endpoints may be outdated. That has two possible causes. Either the cluster
-// cannot be read. Or so many objects are missing from its latest LIST responses (the listing) that the loss guard keeps serving the old
-// objects.
+// clusterState describes an "unconfirmed" cluster, whose served endpoints may be outdated. That has two possible causes:
+//   - The cluster cannot be read.
+//   - So many objects are missing from its latest LIST responses (the "listing") that the loss guard keeps serving the old objects.
 type clusterState struct {
 	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
-	// ownersByAddress maps each endpoint address in the latest LIST responses to its owners. It is nil while the cluster cannot be read.
+	// ownersByAddress maps each endpoint address in the listing to its Services and pods. It is nil while the cluster cannot be read.
 	ownersByAddress lossguard.Owners
-	// listingWithheld is set if the listing is not used at all, and the proxy serves its state from before the daemon's start.
+	// Normally the loss guard serves the listing, and adds the missing objects to it. But right after the daemon's start, it does not have the
+	// old objects, and can only withhold the listing as a whole. listingWithheld is then set, and the proxy keeps its stored state.
 	listingWithheld bool
 }
 
@@ -67,7 +68,8 @@ func newTracker(quarantined []Endpoint) *tracker {
 
 // noteConnected records a probe that has connected. That does not end a quarantine, because another pod may have responded.
 func (t *tracker) noteConnected(now time.Time, e Endpoint) {
-	t.quarantineIfDownTooLong(now, e) // the downtime that ends now may have been long enough
+	// Check first, while the history still shows the downtime that this probe ends. The next line resets the history.
+	t.quarantineIfDownTooLong(now, e)
 	t.histories[e] = history{lastConnected: now}
 }
 
@@ -105,8 +107,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		if !isUnconfirmed {
 			return true
 		}
-		// The cluster is unconfirmed, but its listing may still be in use. The loss guard then removes the listed addresses from the old objects.
-		// So a listed address gets only the requests of its current owner, and is safe.
+		// The cluster is unconfirmed, but an address in its listing is still safe. For example, if the listing gives 10.244.1.5 to another pod,
+		// the loss guard itself drops that address from the old objects. It cannot do so while it withholds the whole listing.
 		isListed := len(state.ownersByAddress[e.Address]) > 0
 		return isListed && !state.listingWithheld
 	}

@@ -24,7 +24,7 @@ import (
 // DefaultPrefix is the prefix of ingress-nginx's annotations, without the "/".
 const DefaultPrefix = "nginx.ingress.kubernetes.io"
 
-// ServicePrefix is the prefix of a Service's annotations, without the "/". It is not configurable.
+// ServicePrefix is the prefix of headgate's own annotations, without the "/". Most of them are for Services. It is not configurable.
 const ServicePrefix = "headgate.io"
 
 // IngressClass is the annotation that names a class on Ingresses older than spec.ingressClassName. It has
@@ -61,7 +61,7 @@ type Annotation = Of[Values]
 type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
-	Values  string // the allowed values, with unit and range
+	Values  string // the allowed values, with unit and range; a text for the manual, unrelated to the type Values
 	Default string // the behaviour without the annotation
 	Example string // a value that parses
 	Risk    Risk
@@ -69,8 +69,8 @@ type Of[S any] struct {
 	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
 	// it is derived from filter.Kind.Access.
 	RestrictsAccess bool
-	// Needs names another annotation that this annotation depends on. If Needs is set, this annotation is ignored when the other annotation is
-	// missing, and also when this annotation's value is empty.
+	// Needs names another annotation without which this one is ignored. For example, auth-secret needs auth-type. An annotation with Needs is
+	// also ignored if its own value is empty.
 	Needs string
 	// ImpliesRestriction makes the paths fail closed if the annotation in Needs is missing. For example, an Ingress with auth-secret
 	// but no auth-type was clearly meant to require a password, so merely ignoring auth-secret would expose it.
@@ -164,7 +164,7 @@ type Values struct {
 	Families map[reflect.Type]any
 }
 
-// proxying returns v.Proxying for modification, and allocates it if necessary. The next methods do the same for other fields.
+// proxying returns v.Proxying for modification, and allocates it if necessary. balancing and ensurePeerTLS do the same for other fields.
 func (v *Values) proxying() *claim.Proxying {
 	if v.Proxying == nil {
 		v.Proxying = &claim.Proxying{}
@@ -179,10 +179,12 @@ func (v *Values) balancing() *claim.Balancing {
 	return v.Balancing
 }
 
+// sourceRanges returns v.SourceRanges for modification. It replaces the field with a copy first, because the field may point to the
+// administrator's default lists, which all objects share.
 func (v *Values) sourceRanges() *SourceRanges {
 	var ranges SourceRanges
 	if v.SourceRanges != nil {
-		ranges = *v.SourceRanges // copy, because all objects share the default lists
+		ranges = *v.SourceRanges
 	}
 	v.SourceRanges = &ranges
 	return v.SourceRanges
@@ -208,7 +210,8 @@ type Reader struct {
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
 	misplaced     map[string]struct{}
 	adminDefaults preset // the values that the administrator has configured for annotations that an object does not set
-	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
+	// headgateReader knows the names of headgate's own Ingress annotations, such as headgate.io/deny-paths. It parses nothing, and only serves
+	// to report misspellings of them. It is nil unless this Reader is for Ingresses.
 	headgateReader *Reader
 }
 
@@ -267,7 +270,7 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 
 // isParsedElsewhere reports whether Read must skip an annotation. That applies to:
 //   - the annotations that headgate offers in place of raw nginx snippets, such as headgate.io/deny-paths;
-//   - ignore-foreign-access-control, by which an author accepts that headgate does not enforce the policies of other products;
+//   - ignore-foreign-access-control, which confirms that headgate may ignore the access policies of other products;
 //   - on an Ingress, the annotations for ACME and for policies.
 func (r *Reader) isParsedElsewhere(fullName string) bool {
 	if r.isSnippetReplacement(fullName) || fullName == snapshot.IgnoreForeignAnnotation {

@@ -8,6 +8,9 @@ import (
 	"headgate/internal/spelling"
 )
 
+// A Reader parses the annotations that have one prefix, r.prefix, and knows them by the name after that prefix. This file handles the
+// annotations that it does not know.
+
 // closestName returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
 // It allows one edit for every three characters, up to three edits. Ties go to the name that sorts first.
 func (r *Reader) closestName(name string) string {
@@ -68,8 +71,8 @@ func (r *Reader) readers() []*Reader {
 // misspelledRestriction returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
 // the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
-	// Split fullName into prefix and name. The name starts after the last slash. If there is no slash, it starts after the last dot or
-	// backslash, which may have been typed instead of the slash.
+	// Split fullName into prefix and name, normally after the last slash. If there is no slash, the author may have typed a dot or a backslash
+	// instead, as in "nginx.ingress.kubernetes.io.auth-url". If there is none of these either, the prefix is empty.
 	afterSlash := strings.LastIndexByte(fullName, '/') + 1 // 0 if there is no slash
 	afterTypo := strings.LastIndexAny(fullName, `.\`) + 1
 	nameStart := cmp.Or(afterSlash, afterTypo)
@@ -85,11 +88,13 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
-		annotation := reader.annotationsByName[intended]
-		// Count only annotations that restrict access by themselves, without needing another annotation.
+		annotation := reader.annotationsByName[intended] // the zero value if no name is close
+		// Count only annotations that restrict access by themselves. One with Needs takes effect only together with another annotation.
 		if !annotation.RestrictsAccess || annotation.Needs != "" {
 			continue
 		}
+		// closestName allows up to three edits, but failing closed needs a closer match. The distance is 0 if the mistake is elsewhere, such as
+		// in the prefix. If the correct annotation is set too, the paths are protected anyway.
 		if spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
 			return reader.prefix + intended
 		}

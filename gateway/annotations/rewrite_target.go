@@ -32,9 +32,13 @@ func rewriteTarget() Annotation {
 		Default: "the path stays",
 		Example: "/$2",
 		Risk:    Medium,
-		Scope:   Host,
+		Scope:   Host, // It implies use-regex, which affects all paths of the host.
 		Parse: func(value string, into *Values) error {
-			// A URL with variables such as $host becomes a template for a redirect. Any other value may contain only capture groups such as $1.
+			// The value is one of three things:
+			//   - A URL with variables, such as "https://$host/new". It becomes the template RewriteURL, and clients are redirected.
+			//   - A URL without variables, such as "https://shop.example.com/$1". Clients are redirected too.
+			//   - A path, such as "/$2".
+			// The last two become RewriteTarget. They may contain capture groups, but the code below rejects any other "$".
 			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
 				return parseRewriteURL(value, into)
 			}
@@ -54,8 +58,9 @@ func rewriteTarget() Annotation {
 var (
 	// namedVariable matches a variable such as $host, but not a capture group such as $1.
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
-	// urlWithVariables matches a URL such as "$scheme://www.$host:8443$request_uri". The text after the host must begin with "/",
-	// so that a crafted link cannot extend the hostname and redirect to another site.
+	// urlWithVariables matches the URLs in which variables are allowed, such as "$scheme://www.$host:8443$request_uri". It also matches a URL
+	// that has none. The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another
+	// site.
 	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://` +
 		`([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+` + // the hostname
 		`(:[0-9]+)?` + // the port

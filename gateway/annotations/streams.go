@@ -20,9 +20,9 @@ const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 //
-// Doc, Values, Default and Example are texts for the manual. Parse validates the annotation's value, and stores it in a struct of the type
-// Values, which holds all parsed annotations of the Service. Boolean and Word build a Parse function from a setter. v.balancing() returns
-// the load-balancing settings within that struct.
+// In each declaration, the fields Doc, Values, Default and Example are texts for the manual. Parse validates the annotation and stores it
+// in v, which holds all parsed annotations of the Service. (The type of v is also called Values, but is unrelated to that field.) Boolean
+// and Word build a Parse function from a setter. v.balancing() returns the load-balancing settings in v.
 func streamFamily() []Annotation {
 	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
 		"HTTP and UDP are not affected."

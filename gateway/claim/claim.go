@@ -31,18 +31,18 @@ type Claim struct {
 	Meta *snapshot.Meta
 	// Object is the version that the claim was read from.
 	Object Object
-	// DependsOnOtherObjects is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
-	// For such an object, gateway/compose never falls back to the previous claim, which could rely on a permission that has been withdrawn.
-	// Instead, the translator makes a new claim from the object's last good version.
+	// DependsOnOtherObjects is set for all Gateway API objects, and for no others. Their claims also depend on permissions from other objects,
+	// as an HTTPRoute depends on its Gateway. A previous claim could rely on a permission that has since been withdrawn, so gateway/compose
+	// never falls back to it. Instead, the translator reads the object's last good version again, and makes a new claim.
 	DependsOnOtherObjects bool
-	// Newest is usually nil. Suppose that an edit adds /admin with a login, but also makes the object invalid. The translator may then
-	// make this claim from the earlier version. Newest is the claim of the edited version, and shows that /admin must be protected.
+	// Newest is nil unless the translator has made this claim from the last good version. It is then the claim of the newest, invalid version.
+	// For example, if the invalid edit has added /admin with a login, Newest shows that /admin must be protected.
 	Newest *Claim
 
-	// ListedClass is the class of an Ingress, if headgate's configuration lists that class in ingressClasses.
+	// ListedClass is the name of an Ingress's class, if headgate.yaml lists that class in ingressClasses. Otherwise it is "".
 	ListedClass string
-	// Class is the class of an Ingress, but only if that class has IP addresses of its own. Otherwise it is "". Each such class has its own
-	// set of hosts, so the class is also part of the keys in Hosts.
+	// Class names the same class, but only if that class has IP addresses of its own. Otherwise it is "". Such a class routes independently of
+	// the others: it can have its own shop.example.com. So Class is also part of the keys in Hosts.
 	Class model.ClassName
 
 	// IngressTLS holds the TLS settings of an Ingress.
@@ -61,21 +61,22 @@ type Claim struct {
 	Addresses *Addresses
 	// Gateway is nil if the object has no listeners of its own. If it is set, Addresses must be set too.
 	Gateway *Gateway
-	// IPAllowList is the IP allow-list for the paths and streams. nil allows all clients.
+	// IPAllowList decides which client IPs may use the paths and streams. Despite its name, it also holds the deny-list. nil allows all
+	// clients.
 	IPAllowList *model.IPAllowList
 	// LosesClientIP is set if the requests of the object's Ingress class arrive through a proxy that hides the client IP.
 	// Checks of the client IP then fail closed.
 	LosesClientIP bool
-	// AssumesStringPrefixes is set if the object's access control was written for a gateway in which the prefix
-	// /admin also matches /admin.php.
+	// AssumesStringPrefixes is set for an Ingress with Traefik middlewares, if the setting followOldGateway is on. In Traefik, the prefix
+	// /admin also matches /admin.php, so the checks of /admin must protect that path too.
 	AssumesStringPrefixes bool
-	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
+	// OnlyDenyList is set if IPAllowList holds only a deny-list, and so admits unknown clients.
 	OnlyDenyList bool
-	// DenyRulesFingerprint identifies the access rules that only reject some paths, methods or user agents. These rules are also part of
-	// AccessFingerprint. They have a separate fingerprint too, because they are too weak to stand in for a login.
+	// DenyRulesFingerprint is the part of AccessFingerprint (below) for the rules that only reject some paths, methods or user agents. Those
+	// rules admit unknown clients, so gateway/compose must be able to tell them from a login.
 	DenyRulesFingerprint string
-	// AccessFingerprint is a fingerprint of all access control other than IPAllowList, or "" if there is none.
-	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
+	// AccessFingerprint is a text that changes whenever the object's access control changes, apart from IPAllowList. It is "" if there is
+	// none. A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
 	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
@@ -91,7 +92,8 @@ type Claim struct {
 	InvalidReason string
 	// FailClosedReason says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
 	FailClosedReason string
-	// IgnoresForeignPolicies is set if the object's Services get requests even though another product's policy restricts access to them.
+	// IgnoresForeignPolicies concerns Services that another product's policy protects, which headgate cannot enforce. If the flag is set, the
+	// object sends requests to them anyway.
 	IgnoresForeignPolicies bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool

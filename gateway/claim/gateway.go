@@ -26,21 +26,22 @@ type PortListener struct {
 	Port     uint16
 	Protocol ListenerProtocol
 	Host     model.HostName
-	// Certificates are the Secrets with the listener's certificates. If both this list and StoredCertificates are empty, a listener with the
+	// Certificates are the Secrets in the listener's certificateRefs. If both this list and StoredCertificates are empty, a listener with the
 	// protocol TLS does not terminate TLS, but passes it through.
 	Certificates []snapshot.Key
-	// StoredCertificates lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
-	// Certificates.
+	// StoredCertificates are the "stored" certificates for Host, the preferred first. Those are the certificates that headgate has obtained
+	// through ACME. One of them may be served instead of Certificates.
 	StoredCertificates []snapshot.Key
 	// ACMEOrderName is the name for which a certificate must be ordered through ACME, or "" if none is needed.
 	ACMEOrderName model.HostName
-	// HasCertificatePerRoute is set if Host matches many names, such as *.example.com. ACME certificates are then ordered for the hostnames of
-	// the attached routes.
+	// HasCertificatePerRoute is set if Host matches many names, and each hostname of the attached routes gets its own ACME certificate. For
+	// example, a listener for *.example.com orders one for shop.example.com when a route with that hostname attaches.
 	HasCertificatePerRoute bool
-	// OrdersOnlyListedNames restricts those orders to the domains and namespaces in the administrator's ACME settings.
+	// OrdersOnlyListedNames is set if the Gateway has no annotation that asks for ACME. The hostname of a route then gets a certificate only
+	// if the administrator's ACME settings list its domain or namespace.
 	OrdersOnlyListedNames bool
-	// FallsBackToStored is set if the listener orders no certificates, not even for its routes, but may use those that the ACME store already
-	// has. It uses a stored certificate if its Secrets have no valid certificate for a name.
+	// FallsBackToStored is set if the listener orders nothing, but stored certificates exist, for example because it has used ACME earlier. It
+	// serves a stored certificate if its Secrets have no valid one for a name. This flag also stops the orders of HasCertificatePerRoute.
 	FallsBackToStored bool
 	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
 	ClientCAs *ClientAuthorities
@@ -74,13 +75,14 @@ type Bundle struct {
 	PEM  string
 }
 
-// Placement is the result of assigning addresses and ports to a Gateway. An unchanged result keeps the same pointer across builds.
+// Placement is what gateway/compose has assigned to a Gateway: its addresses, and the outcome for each listener. While nothing changes,
+// each build of the proxy's configuration returns the same pointer.
 type Placement struct {
 	// Addresses are written to the Gateway's status. If OnHosts is set, the Gateway uses the edge hosts' addresses.
 	// Addresses is then empty, and the status gets the same addresses as the status of an Ingress.
 	Addresses []netip.Addr
 	OnHosts   bool
-	// Pending is set while Addresses have not been written to the Gateway's status yet. They are served only after that.
+	// Pending is set while one of Addresses is missing from the Gateway's status. An address is served only after it has been written there.
 	Pending bool
 	// AddressError says why the Gateway does not have the addresses that it asks for.
 	AddressError string

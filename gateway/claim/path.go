@@ -41,13 +41,15 @@ type Path struct {
 	// Variant is set if a rule splits its traffic between several backends by weight. Each backend then has its own Path, with the same
 	// Position and Match, and Variant tells these Paths apart.
 	Variant model.Variant
-	// UnservableReason says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
+	// UnservableReason says why the whole rule cannot be served as it is written. The requests of a Gateway API rule then get 500. Match,
+	// Filters and Backend have their own fields for a mistake in just that part.
 	UnservableReason string
 	// AccessFingerprint is a text that changes whenever the access control of a Gateway API rule changes. It also covers invalid settings.
 	AccessFingerprint string
 	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
-	// DelegatedPrefixes lists the prefixes below this path that are delegated to other namespaces. gateway/compose sets it.
+	// DelegatedPrefixes lists the prefixes below this path that belong to other namespaces, and that it therefore does not match. For example,
+	// the path "/" skips /pay if a policy delegates /pay to the namespace payments. gateway/compose sets the field.
 	DelegatedPrefixes *model.Prefixes
 }
 
@@ -96,21 +98,22 @@ type Filters struct {
 	ToHTTPS           Redirect // when to redirect a request from HTTP to HTTPS
 	KeepTrailingSlash bool     // keep a trailing slash in the redirect to HTTPS
 	RedirectWithPort  bool     // include the port in the redirect to HTTPS
-	// Rewrite applies to matches by regular expression only.
+	// Rewrite is the annotation rewrite-target of an Ingress. It applies only to paths that are regular expressions.
 	Rewrite Rewrite
 	// List has at most one filter of each kind. gateway/compose resolves those that depend on other objects.
 	List []model.Filter
-	// Checks repeats those filters of List that restrict access to an Ingress.
+	// Checks is the subset of List that restricts access, such as a login. It is filled only for Ingresses.
 	Checks []model.Filter
-	// Policies are the EdgePolicies that the rule or its backend references.
+	// Policies are the references to EdgePolicies in the rule or its backend.
 	Policies []PolicyRef
-	// Attached are the resolved filters of all policies of the path. Only gateway/compose sets them.
+	// Attached holds the filters of all policies that apply to the path, including those of the whole object and of its Gateway.
+	// gateway/compose sets it when it resolves the references.
 	Attached *Attached
 	// Callees are the backends to which the filters in List send their own requests.
 	Callees []Callee
 	// Bytes is an upper bound for the proxy memory that List needs per route.
 	Bytes int
-	// Invalid says why a filter cannot be applied. The requests get 500.
+	// Invalid says why a filter cannot be applied, for example because its kind is unknown. The requests get 500.
 	Invalid string
 	// UnenforceableReason says why headgate cannot enforce the access control that the object asks for. The path then fails closed.
 	UnenforceableReason string

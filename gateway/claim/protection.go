@@ -7,24 +7,27 @@ import (
 	"headgate/gateway/model"
 )
 
-// Strength ranks access control by whom it keeps out. A weaker check is no substitute for a stronger one.
+// Strength ranks access control by whom it keeps out. A higher value is stronger, and a weaker check is no substitute for a stronger one.
 type Strength uint8
 
 const (
 	// Unchecked means that there is no check.
 	Unchecked Strength = iota
-	// Limits admits every client, as a rate limit does.
+	// Limits is the strength of a rate limit, which admits every client.
 	Limits
-	// Bans admits an unknown client, and refuses some clients or requests, as a deny-list does.
+	// Bans is the strength of a deny-list, which refuses some clients or requests, but admits an unknown client.
 	Bans
-	// Selects admits only known clients, as a login or an allow-list does.
+	// Selects is the strength of a login or an allow-list, which admits only known clients.
 	Selects
 )
 
 // Protects reports whether the path p has an access check. c is the translated form of the path's object, such as an Ingress.
 // Any reference to an EdgePolicy counts as a check, because a check may be added to that policy at any time.
 //
-// Each field named AccessFingerprint is a text that identifies a set of access checks. It is empty if there are no checks.
+// This file reads three fields named AccessFingerprint. Each is a text that identifies a set of checks, and is empty if there are none:
+//   - That of AttachedPolicies covers all policies that apply to the path, including those of the Gateway and the configuration.
+//   - That of the Path covers the checks of one Gateway API rule.
+//   - That of the Claim covers the checks of the whole object, such as the annotations of an Ingress, except for its IP lists.
 func (c *Claim) Protects(p *Path) bool {
 	policiesHaveChecks := p.Filters.AttachedPolicies().AccessFingerprint != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
@@ -42,12 +45,13 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 	if !p.SkipsLogin() {
 		return c.AccessFingerprint != "" // The usual case: the checks of the object apply to all its paths.
 	}
-	// The path is exempt from the login, so only client certificates or another check can still protect it.
+	// c.AccessFingerprint is of no use here, because it includes the login from which this path is exempt. Look for another check instead.
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
 	return c.IngressTLS.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
 }
 
-// SkipsLogin reports whether the path is exempt from the login of its object, as the path for ACME challenges is by default.
+// SkipsLogin reports whether the path is exempt from the login of its Ingress. The setting noAuthLocations lists such paths, by default the
+// path for ACME challenges.
 func (p *Path) SkipsLogin() bool { return slices.ContainsFunc(p.Filters.Checks, p.isExemptFrom) }
 
 func (p *Path) isExemptFrom(check model.Filter) bool {
@@ -81,12 +85,13 @@ type MatchKey struct {
 
 // MatchKeyOf returns a key that identifies a match across versions of the object.
 //
-// On an Ingress, an annotation can turn all paths into regexes. A path without regex metacharacters, such as /admin, keeps its key in that
-// case, so that it still counts as the same path.
+// On an Ingress, an annotation such as use-regex turns all paths into regexes. A plain path such as /admin must still count as the same
+// path after such an edit, so its key ignores that it is a regex. A Gateway API route marks each regex explicitly, and needs no such
+// exception.
 func (c *Claim) MatchKeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
-		isGatewayAPIRoute := c.DependsOnOtherObjects // Such a route depends on its Gateway.
+		isGatewayAPIRoute := c.DependsOnOtherObjects // Only Gateway API objects have this flag.
 		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()
 	}
 	if !key.exact && !key.regex {

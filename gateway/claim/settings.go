@@ -22,11 +22,14 @@ type Settings struct {
 	Proxying  *Proxying
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
-	Delivery  *model.Delivery // TLS, timeouts, retries and sticky sessions that Lua code enforces
-	// NoIdleTimeout lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
+	// Delivery holds the TLS settings, deadlines, retries and sticky sessions of a Gateway API rule. Lua code enforces them. Proxying and
+	// PeerTLS cover similar topics, but in the terms of nginx's directives and ingress-nginx's annotations.
+	Delivery *model.Delivery
+	// NoIdleTimeout is set if a Gateway API rule has timeouts of its own, which are in Delivery. They replace the proxy's idle timeout.
 	NoIdleTimeout bool
-	// OwnBuffering is set if Proxying.RequestBuffering comes from the object itself. OwnBuffers says the same of the settings for response
-	// buffers. Without these flags, the values are defaults from the configuration, which a policy may override.
+	// Proxying may hold a value from an annotation of the Ingress, or a default from the configuration. A policy may override only a default,
+	// so these flags mark the values that come from annotations. OwnBuffering is for the buffering of requests (RequestBuffering), and
+	// OwnBuffers is for the size and number of the response buffers.
 	OwnBuffering, OwnBuffers bool
 }
 
@@ -84,7 +87,7 @@ const (
 	HomeCluster ClusterScope = "home"
 )
 
-// PeerTLS configures TLS from the proxy to a backend. As in ingress-nginx, it takes effect only if Secret is set.
+// PeerTLS configures TLS from the proxy to a backend. It is ignored unless Secret or WithoutSecret is set.
 type PeerTLS struct {
 	SecretNamespace string // "" for the namespace of the object that has these settings
 	Secret          string
@@ -94,7 +97,8 @@ type PeerTLS struct {
 	ServerName      bool           // send Name as SNI
 	Protocols       []string
 	Ciphers         string // validated by model.ParseCiphers; "": not set
-	// WithoutSecret makes the settings take effect even without a Secret.
+	// WithoutSecret is set if the settings come from an nginx snippet, such as proxy_ssl_name. As in ingress-nginx, a snippet works without a
+	// Secret, while the proxy-ssl-… annotations do not.
 	WithoutSecret bool
 	// NameOfHost is set if the name to verify is not Name, but the hostname of each routing rule, such as shop.example.com.
 	NameOfHost bool

@@ -18,13 +18,13 @@ type Stream struct {
 	On        StreamBinding
 	Port      uint16 // not used with OnHTTPS
 	Transport model.Transport
-	// ServerName is set with OnHTTPS only.
+	// ServerName is the one SNI hostname that selects an OnHTTPS stream. An OnGateway stream uses the list ServerNames instead.
 	ServerName model.HostName
 
 	Backend Backend
 	// Namespace is the namespace of the backend. "" means the namespace of the requesting object.
 	Namespace string
-	// Options are combined with the options that the backend's Service sets.
+	// Options are those that the requesting object sets. gateway/compose adds the options from the annotations of the backend's Service.
 	Options StreamOptions
 	// RequiresEndpoints keeps the port closed while the backend has no endpoints.
 	RequiresEndpoints bool
@@ -32,11 +32,11 @@ type Stream struct {
 	// With OnGateway, Listener is used instead of Port, and Backends instead of Backend.
 	Listener model.ListenerID
 	Backends []StreamBackend
-	// ServerNames are the SNI hostnames that select this stream on a TLS listener, sorted. They may contain wildcards.
+	// ServerNames are the SNI hostnames that select an OnGateway stream on a TLS listener, sorted. They may contain wildcards.
 	ServerNames []model.HostName
 	// Policies are the EdgePolicies of the Gateway to which Listener belongs.
 	Policies []PolicyRef
-	// Class narrows OnHTTPS and OnListeners to the addresses of one Ingress class.
+	// Class is an Ingress class that has IP addresses of its own. If it is set, an OnHTTPS or OnListeners stream is served only on those.
 	Class model.ClassName
 }
 
@@ -55,7 +55,7 @@ type StreamBinding uint8
 // The values of StreamBinding.
 const (
 	OnAllocated StreamBinding = iota // the addresses that the object gets from an address pool
-	OnListeners                      // the addresses of the proxy's listeners
+	OnListeners                      // the addresses of the proxy's listeners; used for the ports in a ConfigMap such as tcp-services
 	OnHTTPS                          // the proxy's HTTPS listeners, selected by SNI; used for the TLS passthrough of Ingresses
 	OnGateway                        // the addresses of a Gateway's listener
 )

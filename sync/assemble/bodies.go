@@ -17,8 +17,8 @@ import (
 // memory. PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory. worker is the account
 // under which nginx's workers run.
 //
-// Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
-// restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
+// Call it only before starting nginx, because an nginx that is already running may lack write access to p.Bodies. If the workers cannot
+// access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
 func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" { // nginx starts as root, and its workers run as another user
 		// Give the state directory to the workers' group so that they can traverse it. Its files are protected by their own modes.
@@ -32,8 +32,8 @@ func PlaceBodies(p Paths, worker Account) error {
 	return linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
 }
 
-// PlaceCache moves the response cache to disk for a running nginx that an older release started. It does so only if that nginx already
-// stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
+// PlaceCache moves the response cache of a running nginx to disk. It is needed if an older release has started that nginx, and has left the
+// cache in memory. PlaceCache acts only if the folders for bodies are already on disk, which shows that this nginx may write to p.Bodies.
 func PlaceCache(p Paths) error {
 	// PlaceBodies links all temporary folders together, so it is enough to check the first.
 	info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0]))

@@ -49,7 +49,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.Source.Synced = loop.Synced
 	// Desired is the newest revision that the loop has built, and Applied is the newest one that nginx has committed.
 	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
-	// After a restart, the proxy serves the last known good state from the state log until the first build has finished.
+	// LastKnownGood is set after a restart, until the first build has finished. The loop has built nothing yet, and nginx serves the state
+	// from the state log. So take the revision from what nginx reports (loop.Proxy), and the counts from that log.
 	if loop.LastKnownGood {
 		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
 		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.StoredState.Pushed}
@@ -171,7 +172,8 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
-		// The workers have outlived their master process. Users see this text after the words "nginx has lost its master process".
+		// The workers have outlived their master process. If a reachable proxy has an Error, the status reports that nginx has lost its master
+		// process, and appends the Error. So "a new one" means a new master.
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range reported.Workers {

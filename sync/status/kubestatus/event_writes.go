@@ -69,6 +69,7 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 		if resolved || !wanted(tracked) {
 			continue
 		}
+		// If the Event's state is unknown, as after a change of leader, lastObserved is zero, and a refresh is due at once.
 		due := tracked.stored.lastObserved.Add(w.trackedEvents.refreshPeriod)
 		switch {
 		case tracked.reportedOccurrences < tracked.occurrences: // new, or has recurred
@@ -102,9 +103,11 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	if tracked.jobName == "" {
 		tracked.jobName = "event " + tracked.namespace() + "/" + tracked.eventName()
 	}
-	// A recurrence must increment the count of the existing Event. But suppose that a problem has begun three times while another host was the
-	// leader, and this host now takes over. The previous leader has already counted those three times. So this host's first write of a Warning
-	// is not treated as a recurrence.
+	// recurred makes the write increment the count of an existing Event. It is set if the problem has begun again since the last write.
+	//
+	// This host's first write of a Warning is an exception. Suppose that a problem has begun three times, and this host now becomes the
+	// leader. The previous leader has already counted those three times. The exception does not cover a Normal Event, which gets a new
+	// trackedEvent each time the problem ends, so that each of its writes looks like a first one.
 	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
 	isFirstWriteOfWarning := tracked.reportedOccurrences == 0 && tracked.eventType != corev1.EventTypeNormal
 	recurred := hasUnreportedRecurrence && !isFirstWriteOfWarning

@@ -57,8 +57,9 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
-	// invalidate queues a sync if the Service belongs to a Gateway. g.writtenServices holds the last written version of each Gateway's
-	// Service, and a sync skips the write if the wanted version is the same. So invalidate also resets that entry.
+	// invalidate queues a sync if the Service belongs to a Gateway. A sync normally skips the write if the wanted Service equals the last
+	// written one in g.writtenServices. So invalidate also sets that entry to nil. It adds no new entry, because an entry means that the
+	// Gateway has a Service.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
 			if g.writtenServices[gateway] != nil {
@@ -96,7 +97,7 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 // computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all holds the computed statuses
 // of all Gateway API objects, and is needed for the Gateway's ListenerSets.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
-	if computed == nil || computed.Shadow { // Shadow means that another controller still serves the Gateway
+	if computed == nil || computed.Shadow { // Shadow means that another controller still owns the Gateway, so headgate writes nothing for it.
 		return nil
 	}
 	// A Gateway without a UID comes from a manifest file, and cannot own objects in the cluster.
@@ -178,8 +179,10 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
 	want := g.wantedService(d.Gateways, status)
 	// g.writtenServices has an entry for each Gateway for which we maintain a Service. It holds the version that was written last, or nil if
-	// the cluster may differ from that. Store the new version before the write, not after it. If the Service changes during the write,
-	// enqueueServiceChanges resets the entry to nil, and that reset must not be overwritten.
+	// the cluster may differ from that.
+	//
+	// The new version is stored before it is written, on purpose. If someone changes the Service during the write, enqueueServiceChanges sets
+	// the entry to nil. Storing the version afterwards would overwrite that nil, and the change would never be corrected.
 	g.lock.Lock()
 	lastWritten, hadService := g.writtenServices[key]
 	if want == nil {

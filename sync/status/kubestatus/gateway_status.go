@@ -85,8 +85,8 @@ func (g *gatewayWriter) updateStatus(
 	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
-	// If the watch still shows the object as it was before our last write, wait for the watch instead of repeating the write. If the two
-	// versions are equal, that write has changed nothing, so there is nothing to wait for.
+	// Do not repeat a write whose result the watch has not shown yet. That is the case while observed still has the resourceVersion from
+	// before the write. A write that changed nothing leaves the resourceVersion as it is, so there is nothing to wait for then.
 	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
 	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil
@@ -123,15 +123,17 @@ func (g *gatewayWriter) updateStatus(
 	return max(requeueAfter, delay), err
 }
 
-// hasOutdatedAddresses reports whether a Gateway's addresses in the cluster differ from those in the snapshot. The allocation of an address
-// is stored in the Gateway's status. So a status that was computed from an older snapshot could overwrite a newer allocation.
+// hasOutdatedAddresses reports whether the snapshot has other addresses for a Gateway than the cluster has now. The Gateway's status is the
+// record of which addresses are allocated to it. So a status that was computed from such a snapshot must not be written, because it could
+// overwrite a newer allocation.
 func hasOutdatedAddresses(snapshotObject snapshot.Object, have *gatewayStatus) bool {
 	gateway, isGateway := snapshotObject.(*snapshot.Gateway)
 	if !isGateway {
 		return false
 	}
 	if gateway.Status.Carried {
-		return false // The addresses were carried over from another cluster. This cluster lacks them until we write them.
+		// The Gateway has moved here from another cluster, and the snapshot has its addresses from there. They differ until we write them.
+		return false
 	}
 	return !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses))
 }
@@ -175,7 +177,8 @@ func (g *gatewayWriter) writeStatus(
 		if observed.ResourceVersion == history.versionAfter {
 			return 0, nil
 		}
-		// Otherwise another writer has overwritten our status. Count how often that happens in quick succession, and back off.
+		// Otherwise another writer has overwritten our status, so back off. The count of rewrites starts again at 0 if our last write is long
+		// ago.
 		if delay := history.rewriteDelay(now); delay > 0 {
 			return delay, nil
 		}

@@ -78,8 +78,10 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 // The build marks such entries with NoController, so that they are not written.
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
-// gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) gets the addresses that are
-// published for Ingresses. If none are published, it gets the addresses of the edge hosts. The addresses in its computed status follow.
+// gatewayAddresses returns the addresses for a Gateway's status. Normally these are the addresses in s, the status that the build has
+// computed. But if OnHosts is set, the Gateway has no IP address of its own, and the list consists of:
+//   - the addresses that are published for Ingresses, or if there are none, the addresses of the edge hosts;
+//   - then the addresses in s, which are the DNS names that the Gateway requests.
 func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
 	if !s.OnHosts {
 		return s.Status.Addresses
@@ -115,7 +117,7 @@ func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) 
 }
 
 // withdrawnStatus returns the status for an object that headgate does not serve, or nil to leave the status unchanged.
-// A route or policy loses headgate's entries. A Gateway or ListenerSet that was ours returns to "Waiting for controller", unless
+// A route or BackendTLSPolicy loses headgate's entries. A Gateway or ListenerSet that was ours returns to "Waiting for controller", unless
 // another controller is now responsible.
 func (g *gatewayWriter) withdrawnStatus(
 	s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, history *statusHistory,
@@ -157,7 +159,8 @@ func waitingForController(o snapshot.Object, have *gatewayStatus) *gatewayStatus
 	return want
 }
 
-// hasController reports whether the Gateway with this key exists and refers to an existing GatewayClass.
+// hasController reports whether the Gateway with this key exists and refers to an existing GatewayClass. It is only asked about objects
+// that headgate does not serve, so true is taken to mean that the controller of that class writes the status.
 func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
 	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
 	if !found {
@@ -175,8 +178,9 @@ func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 	})
 }
 
-// confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. In want, it changes each
-// unconfirmed Programmed=True to False with the reason Pending. It reports whether all were confirmed.
+// confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. query names the object and its
+// generation. In want, the function changes each unconfirmed Programmed=True to False with the reason Pending. It reports whether all were
+// confirmed.
 //
 // It does not ask again about a condition that is already True for this generation and these addresses. That way, a failover causes no
 // status writes.

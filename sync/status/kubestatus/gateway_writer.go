@@ -54,9 +54,10 @@ type gatewayWriter struct {
 	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
-	// current is the last desired state that dispatch has seen. The workers use it, and must not read Writer.latest. To see why, suppose that
-	// a desired status goes from A to B and quickly back to A. A worker that read Writer.latest could write B. If dispatch did not run while B
-	// was the latest state, it would compare A with A and queue nothing. The wrong status B would then stay in the cluster.
+	// current is the last desired state that dispatch has seen. The workers must use it instead of Writer.latest, or this could happen:
+	//  1. A desired status changes from A to B. A worker reads B from Writer.latest, and writes it.
+	//  2. The desired status changes back to A, before dispatch has seen B.
+	//  3. dispatch compares A with A, and queues nothing. The wrong status B stays in the cluster.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
@@ -130,7 +131,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 // applyLatest makes the latest desired state the current one, and queues the objects that it affects.
 func (g *gatewayWriter) applyLatest() {
 	next := g.latest.Load()
-	if next.Gateways == nil { // No statuses of Gateway API objects were computed.
+	if next.Gateways == nil { // Despite its name, this field holds the statuses of all Gateway API kinds. nil means that none were computed.
 		return
 	}
 	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
@@ -193,10 +194,12 @@ func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gat
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, oldStatus, newStatus *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
-		// A change of listeners also changes the ports of the Gateway's Service. s.Gateway is the Gateway itself, or the Gateway of a
-		// ListenerSet. A ListenerSet may have moved to another Gateway, so look at both the old and the new status.
+		// If the listeners of a Gateway or ListenerSet change, so do the ports of the Gateway's Service. A ListenerSet may have moved to another
+		// Gateway, so look at both the old and the new status.
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
-			isGatewayOrListenerSet := s != nil && s.Parent != nil // Only these two kinds have the embedded Parent, which holds s.Gateway.
+			// Parent is an embedded struct that only the statuses of these two kinds have. Its field Gateway is the Gateway itself, or the Gateway
+			// to which the ListenerSet belongs.
+			isGatewayOrListenerSet := s != nil && s.Parent != nil
 			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})
 			}

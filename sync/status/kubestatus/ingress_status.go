@@ -27,14 +27,15 @@ import (
 const statusForbiddenAdvice = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:
+// servedHistory, the type of Writer.served, tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three
+// states:
 //   - true: it is served, so its status must have our addresses.
 //   - false: it is no longer served, for example because its class has changed, and our addresses must still be cleared.
 //   - no entry: its status is none of our business.
 type servedHistory map[string]bool
 
-// sameServed reports whether two desired states have the same Ingresses, served in the same way. That is the usual case, and cheap to
-// check, because an unchanged list of Ingresses is the same slice.
+// sameServed reports whether two desired states have the same Ingresses, and serve the same of them with the same classes. That is the
+// usual case, and cheap to check, because an unchanged list of Ingresses is the same slice.
 func sameServed(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
@@ -92,6 +93,8 @@ func findIngress(ingresses []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingr
 // ingressStatusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
 func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
+	// w.addresses is published by default, and w.classAddresses overrides it for some Ingress classes. w.ingressesUpToDate is set at the end
+	// of this function, and is reset when the Ingresses or the addresses change.
 	hasAddresses := len(w.addresses) > 0 || len(w.classAddresses) > 0
 	if !hasAddresses || w.ingressesUpToDate {
 		return nil
@@ -154,8 +157,9 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// Forget a cleared Ingress now, instead of waiting to see its empty status. Suppose that the Ingress's next controller at once publishes
-			// the same addresses, and the watch skips the empty version. We would mistake those addresses for ours, and clear them again.
+			// The status of an Ingress that is no longer served has been cleared, so forget the Ingress at once. Waiting to see its empty status
+			// would be risky: its next controller may publish the same addresses, and the watch may skip the empty version. We would then mistake
+			// those addresses for ours, and clear them again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)
 			}

@@ -22,8 +22,8 @@ import (
 type leadership struct {
 	mu       sync.Mutex // guards the fields below
 	isLeader bool
-	// wasLeader is like isLeader, but stays true if leadership ends because of a shutdown. Only a host that was the leader until its shutdown
-	// may clear the addresses from the statuses.
+	// wasLeader is read after the shutdown, when isLeader is always false. It tells whether this host was the leader until then, because only
+	// that host may clear the addresses from the statuses. So it is reset when the host loses the Lease, but not when it releases it.
 	wasLeader bool
 	identity  string // of the current leader
 }
@@ -86,7 +86,7 @@ func (w *Writer) runElection(ctx context.Context) {
 			panic(fmt.Sprintf("leader election: %v", err))
 		}
 		elector.Run(ctx)
-		if ctx.Err() == nil {
+		if ctx.Err() == nil { // Without a shutdown, Run returns only if this host has lost the Lease.
 			w.leader.markLost()
 		}
 	}
@@ -170,8 +170,8 @@ func apierrorReason(err error) string {
 }
 
 // annotateLease uses the Lease to pass on two facts that a host which joins later cannot derive from the cluster's objects:
-//   - Which Ingresses without a class stay served because they were served before. This annotation is set even if there are no such
-//     Ingresses. So if it is absent, the leader must run an older release.
+//   - Which Ingresses without a class are served. Some are served only because they were served before. This annotation is set even
+//     if the list is empty, so that a Lease without it shows that the leader runs an older release.
 //   - Which object last had each released address, so that the object gets it back if it is created again.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	desired := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first

@@ -30,8 +30,9 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	needsWrite := map[string]bool{} // by Service UID
-	// tracker.serviceWrites maps a Service's UID to the resourceVersion that the last write was based on. An entry is needed only while the
-	// snapshot still has that version. unseenWrites collects those entries, and replaces the map after the loop.
+	// After a write, the snapshot shows the old status for a moment, and the write must not be repeated. So tracker.serviceWrites maps the
+	// Service's UID to the resourceVersion that it had before the write. unseenWrites collects the entries that still match the snapshot. It
+	// replaces the map after the loop, which drops all other entries.
 	unseenWrites := map[string]string{}
 	for _, lease := range d.AddressAllocations { // A lease lists the addresses that are assigned to one Service or Gateway, its owner.
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
@@ -64,11 +65,12 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	return jobs, earlier(next, nextExpiry)
 }
 
-// statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. Each address in directReturn needs the mode
-// VIP. If headgate has written the status, no other address may have that mode. If another controller has, the other addresses may have any
-// mode.
+// statusIsCurrent reports whether a Service's status has these addresses with the right ipModes. The addresses in directReturn need the
+// mode VIP, and the others should have the mode Proxy. If another controller has written the status, only the first rule is checked.
 func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []netip.Addr) bool {
-	if status.Carried { // The addresses were taken over from another cluster. This cluster lacks them until they are written.
+	// Carried means that the Service has moved here from another cluster. status then shows its addresses from the old cluster, which have not
+	// been written to this one yet.
+	if status.Carried {
 		return false
 	}
 	if !slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) {
@@ -77,7 +79,8 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []ne
 	if status.LacksIPMode { // The API server is too old to store modes.
 		return true
 	}
-	// status.VIPModeAddresses lists the addresses with the mode VIP.
+	// status.VIPModeAddresses lists the addresses with the mode VIP. If it has all of directReturn and is longer, some other address still has
+	// that mode.
 	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.VIPModeAddresses, a) })
 	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.VIPModeAddresses)
 	return !vipModeMissing && !vipModeLeftOver

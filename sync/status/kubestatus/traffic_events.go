@@ -41,7 +41,7 @@ type writtenEvent struct {
 	at        time.Time
 }
 
-// trafficBudget holds the traffic Events of the last trafficPeriod.
+// trafficBudget remembers the traffic Events that this host has written in the last trafficPeriod, to enforce the limits.
 type trafficBudget map[eventKey]writtenEvent
 
 func (b trafficBudget) expire(now time.Time) {
@@ -103,6 +103,8 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	// buildEvent derives the name and the Note from the key, which has Cause in place of a message. That is right for the name, which must be
+	// the same on all hosts. The Note is replaced below.
 	event := w.buildEvent(&trackedEvent{key: e.key(), object: e.Object, eventType: corev1.EventTypeWarning})
 	event.Name = fmt.Sprintf("%s.%x", event.Name, now.Truncate(trafficPeriod).Unix())
 	event.Note = truncate(e.Message, noteLimit)

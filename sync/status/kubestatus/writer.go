@@ -81,19 +81,21 @@ type Desired struct {
 	Problems        []problem.Problem
 	// Classes maps a served Ingress to the name of its class, which is used to look up Config.ClassAddresses.
 	Classes map[snapshot.Key]string
-	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
+	// Classless lists the served Ingresses that name no class, sorted. The leader stores the list in an annotation of the election Lease, so
+	// that a host which joins later serves the same Ingresses.
 	Classless []snapshot.Key
 	// AddressAllocations are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to
 	// the election Lease.
 	AddressAllocations []ipam.Lease
-	// FreedAddresses records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a
-	// recreated Service the same address.
+	// FreedAddresses records which object last had each released address. It is stored on the election Lease too, so that a Service that is
+	// deleted and created again gets its old address back on every host.
 	FreedAddresses ipam.History
-	// DirectReturnAddresses lists, by Service, the addresses that use direct server return, and so get the ipMode VIP.
+	// DirectReturnAddresses lists, by Service, the addresses that use direct server return. In the Service's status, they get the ipMode VIP
+	// instead of Proxy.
 	DirectReturnAddresses map[snapshot.Key][]netip.Addr
 	// Gateways holds the statuses of all Gateway API objects. If it is nil, none are written.
 	Gateways *gatewayapi.Statuses
-	// Policies holds the statuses of EdgePolicies, sorted by key. They are written only if Gateways is set.
+	// Policies holds the statuses of EdgePolicies, sorted by key. They are written by the same code as Gateways, and only if that is set.
 	Policies []*edgepolicy.Status
 	// HostAddresses, if not nil, returns the addresses for the status of Gateways when Config.Addresses is empty.
 	HostAddresses func() []netip.Addr
@@ -368,8 +370,8 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	if isLeader {
 		jobs, moreJobsAt = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
-		// A follower writes no statuses, so it cannot conflict with another controller. Reporting the emptied rewrites withdraws any conflicts
-		// from this host's time as leader.
+		// This host may have been the leader before, and may have recorded conflicts with another controller then. A follower writes no statuses,
+		// so forget them. With rewrites empty, reportConflicts reports that there are none.
 		clear(w.rewrites)
 		w.reportConflicts()
 		// A follower writes only the Events that the leader may not know about, such as those for pods that this host cannot reach.

@@ -12,8 +12,8 @@ import (
 	"headgate/internal/certchain"
 )
 
-// Settings configures this process's end of a TLS connection. If Peer is set, the process is the TLS client of a backend. Otherwise it
-// is the TLS server.
+// Settings configures one TLS connection of `headgate stream tls`, the child process that encrypts and decrypts for the stream process. If
+// Peer is set, the child is the TLS client of a backend. Otherwise it is the TLS server.
 type Settings struct {
 	// Certificates are the server certificates. The first certificate that suits the ClientHello is presented.
 	Certificates []Certificate `json:"certificates,omitempty"`

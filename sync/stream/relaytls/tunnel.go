@@ -16,8 +16,9 @@ import (
 const (
 	// Each direction of a connection starts with a small buffer, and switches to a large buffer once a read fills the small buffer.
 	smallBuffer, largeBuffer = 2 << 10, 32 << 10
-	// orphanTimeout is how long a write may stall on an orphaned connection. A connection is orphaned once the stream process has closed the
-	// plaintext socket. The connection limits of the stream process then do not count it, so it must not stay open forever.
+	// A connection is "orphaned" if the stream process has closed its plaintext socket, while data is still waiting to be sent over TLS. The
+	// connection limits of the stream process do not count such a connection, so it must not stay open forever. orphanTimeout is how long a
+	// write may stall on it.
 	orphanTimeout = time.Minute
 )
 
@@ -57,7 +58,9 @@ func (t *tunnel) run(ctx context.Context) {
 	_ = t.plain.CloseRead()
 	_ = tlsConn.CloseWrite() // sends TLS close_notify
 	_ = t.CloseWrite()       // sends TCP FIN
-	// The decrypting direction may still carry data. Wait until it has ended too, because the deferred calls close the sockets.
+	// The decrypting direction may still carry data, so the deferred calls must not close the sockets yet. Wait until the plaintext socket
+	// hangs up. That happens when the goroutine above has called CloseWrite, or when the stream process closes its end. decrypting.Wait would
+	// miss the second case while the goroutine waits for data from a silent TLS peer.
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // reads no data: it calls hungUp whenever the socket becomes readable, until hungUp returns true
 	}

@@ -85,9 +85,11 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// RefIfMissing returns a reference to a Secret if the Secret is missing, and the zero value if it exists but is broken. The report of an
-// unusable Secret needs that distinction. parseErr is the error of Parse, or nil if the Secret does not exist. A Secret without tls.crt
-// also counts as missing, because cert-manager may be about to fill it.
+// RefIfMissing helps to report a Secret that gave no certificate, and must be called only for such a Secret. It returns a reference to the
+// Secret if the Secret is missing, and the zero value if it exists but is broken.
+//
+// parseErr is the error of Parse. It is nil if there was no Secret to parse. A Secret without tls.crt also counts as missing, because
+// cert-manager may be about to fill it.
 func RefIfMissing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}
@@ -111,7 +113,7 @@ const maxNamesBytes = 8 << 10
 
 // Named returns the data that the proxy needs to choose between several certificates: the hostnames and the key type.
 func (c *Certificate) Named() model.NamedCertificate {
-	named := model.NamedCertificate{ID: c.Model.ID, Key: c.Algorithm}
+	named := model.NamedCertificate{ID: c.Model.ID, Key: c.Algorithm} // Key is the type of the key, such as "RSA".
 	size := 0
 	for _, text := range c.Names {
 		size += len(text) + len(`"",`) // the size as an element of a JSON array

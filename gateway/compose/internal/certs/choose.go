@@ -20,9 +20,9 @@ const (
 	OutsideValidity
 	// Staging is a certificate from the staging environment of a CA, which no client trusts.
 	Staging
-	// Unknown means that the Secret is broken, but the proxy may still have a working certificate from it. For example, the Secret was
-	// damaged, and then the daemon restarted and forgot its earlier content. A certificate that may work is better than one that clients
-	// surely reject, so Unknown ranks above the values before it.
+	// Unknown means that the Secret is broken, and the daemon knows no earlier certificate from it. The proxy may still have one that works.
+	// For example, the Secret was damaged, and then the daemon restarted and forgot its earlier content. A certificate that may work is better
+	// than one that clients surely reject, so Unknown ranks above OutsideValidity and Staging.
 	Unknown
 	// Expiring is a valid certificate in its last minutes. It ranks below Valid, so that a host changes to another certificate shortly before
 	// the expiry. That leaves time to apply the change, and allows for clients whose clock is fast.
@@ -41,10 +41,11 @@ type Choice struct {
 	Rank Rank
 	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
-	// SawACMECertificate is set if an examined candidate is an ACME certificate that covers the host, even if it was not chosen.
+	// SawACMECertificate is set if one of ExaminedCandidates is an ACME certificate that covers the host, even if it was not chosen. From
+	// this, the caller learns for example that ACME has issued a certificate for the host.
 	SawACMECertificate bool
-	// ExaminedCandidates are the candidates up to the first Valid one, or all if there is none. The caller must choose
-	// again when one of them changes.
+	// ExaminedCandidates are the candidates that Choose has read. It stops at the first Valid one, so later candidates cannot affect the
+	// result. The caller must choose again when an examined candidate changes.
 	ExaminedCandidates []snapshot.Key
 }
 
@@ -84,6 +85,8 @@ func (st *Stage) rankCandidate(host model.HostName, key snapshot.Key) (*Certific
 	if cert != nil && cert.Covers(host) {
 		return cert, st.RankOf(cert)
 	}
+	// No known certificate covers the host. That is the rank Absent, with one exception: a user's Secret that is broken, and has no last good
+	// certificate, is Unknown. The exception does not apply to the certificates that headgate has obtained through ACME.
 	isBrokenWithoutFallback := cert == nil && err != nil
 	isUserSecret := key.Namespace != claim.IssuedNamespace
 	if isBrokenWithoutFallback && isUserSecret {

@@ -15,9 +15,9 @@ import (
 )
 
 // This file decides which TLS certificates the proxy gets. Each build turns the Kubernetes objects into the model, which is the proxy's
-// configuration, and the Stage keeps its state between builds. Other stages call AdjustUserCount when a host starts or stops using a
-// Secret. Collect then lists the certificates that have users. If a Secret becomes invalid, for example through a wrong key, its last
-// good certificate stays in use.
+// configuration, and the Stage keeps its state between builds. The Stage counts the "users" of each Secret: the hosts and Gateway listeners
+// that serve it, and the settings that name it as a default certificate. Collect lists the certificates that have users. If a Secret
+// becomes invalid, for example through a wrong key, its last good certificate stays in use.
 
 // Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
 // certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
@@ -35,7 +35,8 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		return lastGood, nil
 	}
 	if lastGood != nil && reflect.DeepEqual(lastGood, parsed.Value) {
-		// Only the Secret's metadata has changed. Certificates are compared by pointer, so put the old pointer back into the cache entry.
+		// Only the Secret's metadata has changed. A new pointer would look like a new certificate, so keep the old one. parsed points into the
+		// cache of parsed Secrets, so this also changes what later calls get.
 		parsed.Value = lastGood
 	}
 	st.trackValidityChanges(parsed.Value) // makes a later build notice when the certificate becomes valid or expires
@@ -72,6 +73,7 @@ func (st *Stage) certificateForModel(key snapshot.Key) (*model.Certificate, []pr
 	cert, err := st.Read(key)
 	secret := st.Inputs.Secrets[key]
 	if err != nil {
+		// The last good certificate from Read is not sent again. The placeholder tells the proxy to keep the certificate that it has.
 		p := problem.New(problem.ObjectOf("Secret", &secret.Meta), "data", problem.InvalidCertificate, err.Error())
 		p = p.UntilThen(problem.LastGood, "the last good certificate is served, or the default one if there is none")
 		return st.placeholder(key), []problem.Problem{p}
@@ -164,7 +166,8 @@ func (st *Stage) restoreCertificates(stored []*LastGoodSecret) {
 
 // ForgetDeletedCertificates drops the restored certificates whose Secrets were deleted while the daemon was not running.
 func (st *Stage) ForgetDeletedCertificates() {
-	// This is needed only in the first build, whose previous snapshot is empty. Later deletions are handled by ForgetSecret.
+	// LastSnapshot is the input of the previous build. It has no Secrets in the first build, which is the only one that needs this check.
+	// Later deletions are handled by ForgetSecret.
 	if len(st.Inputs.LastSnapshot.Secrets) == 0 {
 		maps.DeleteFunc(st.lastGoodCertificates, func(key snapshot.Key, _ *Certificate) bool { return st.Inputs.Secrets[key] == nil })
 	}
