@@ -9,7 +9,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// kind describes one sort of finite resource.
+// kind describes one sort of finite resource. A kind can have several resources, each with a name of its own. For example, the kind
+// "shared-dict" has the resources "peers" and "metrics".
 type kind struct {
 	// name is used in the status, in the metrics and in the proxy's report.
 	name string
@@ -20,8 +21,8 @@ type kind struct {
 	alert string
 	// remedy tells the operator what to do.
 	remedy string
-	// measure returns the resources of this kind that the daemon measures itself, by name. They are added to those that the proxy reports. It
-	// is nil if the proxy reports them all.
+	// measure returns the resources of this kind that the daemon measures itself, by name. They are added to those that the proxy reports, and
+	// replace any with the same name. It is nil if the proxy reports them all.
 	measure func(*sample) map[string]luapush.Usage
 }
 
@@ -31,7 +32,7 @@ func kinds() []kind {
 	return []kind{
 		{
 			name: "connections", alert: "HeadgateLowOnConnections",
-			lowPercent: 65, // the proxy may shed load from 75 %
+			lowPercent: 65, // warn before the proxy starts to reject requests, at 75 %
 			remedy:     "repair or scale out the largest user, or raise proxy.workerConnections",
 		},
 		{
@@ -53,13 +54,14 @@ func kinds() []kind {
 		},
 		{
 			name: "body-space", alert: "HeadgateLowOnBodySpace", unit: admin.UnitBytes,
-			lowPercent: 40, // the uploads to one host name may use about half
+			lowPercent: 40, // warn early, because the uploads to one hostname reach their own limit at about 50 %
 			remedy:     "raise proxy.bodySpace, or turn off buffering for the largest user",
 		},
 		{
 			name: "shared-dict", alert: "HeadgateLowOnSharedMemory", unit: admin.UnitBytes, lowPercent: 85, measure: (*sample).sharedDicts,
 			remedy: "look up what fills this dict in docs/operations/sizing.md",
 		},
+		// The store is the shared memory in which filters keep their state, such as the counters of rate limits.
 		{
 			name: "store", alert: "HeadgateLowOnStore", lowPercent: 80,
 			remedy: "look for a flood of clients in that namespace, or use fewer limits and shorter lifetimes there",
@@ -84,8 +86,8 @@ func (s *sample) resources() (all []admin.Resource) {
 	return all
 }
 
-// evaluate converts the usage of one resource for the status. It sorts the users, largest first, and rates the resource as OK, low or
-// exhausted.
+// evaluate converts the usage of one resource for the status, and rates the resource as OK, low or exhausted. It sorts the users, such as
+// Services or clients that consume the resource, with the largest first.
 func (k kind) evaluate(name string, usage luapush.Usage) admin.Resource {
 	r := admin.Resource{Kind: k.name, Name: name, Unit: k.unit, Used: usage.Used, Limit: usage.Limit, State: admin.ResourceOK}
 	for user, used := range usage.Users {

@@ -37,7 +37,9 @@ func serviceOf(upstream model.UpstreamID) string {
 }
 
 // findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read the
-// conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards.
+// conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards,
+// which have no socket. A socket that is connected to an endpoint counts for that endpoint's Service, and an incoming one for its client.
+//
 // proc is where procfs is mounted, and m is the served configuration.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
 	serviceByAddress := map[netip.AddrPort]string{}
@@ -50,7 +52,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	clients := map[string]int64{}
 	portRange := readSysctl(proc, portRangeSysctl) // the first and the last ephemeral port
 	count := func(local, remote netip.AddrPort, _ string) {
-		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
+		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1] // The local port is an ephemeral one.
 		if service, found := serviceByAddress[remote]; found {
 			services[service]++
 		} else if !outgoing && remote.Port() != 0 { // an incoming connection; a listening socket has the remote port 0
@@ -59,7 +61,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	}
 	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
-	// Streams are the TCP and UDP services. A connection that the kernel forwards has a conntrack entry, but no socket on this host.
+	// Streams are the TCP and UDP services.
 	for _, stream := range m.Streams {
 		if stream.KernelCanForward() {
 			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
@@ -78,9 +80,9 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	return users
 }
 
-// sharedDicts names the largest user of the nginx shared dicts "peers" and "metrics", if they are at least half full. For "peers" that is
-// the namespace with the most endpoints, and for "metrics" the namespace with the most routes. The user's amount is given as 0, because its
-// size in bytes is not known.
+// sharedDicts adds the largest user to nginx's report on two of its shared dicts, if they are at least half full. The dict "peers" holds
+// the health of endpoints, so its largest user is the namespace with the most endpoints. For the dict "metrics", it is the namespace with
+// the most routes. The user's amount is given as 0, because its size in bytes is not known.
 //
 // s holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
 func (s *sample) sharedDicts() map[string]luapush.Usage {

@@ -1,9 +1,11 @@
-// Package servedstate checks whether this gateway host serves the same Kubernetes objects as the other hosts of its group (its
-// partners). A host that lags behind, or reads the wrong cluster, then hands its virtual IPs to a better host.
+// Package servedstate checks whether this edge host serves the same Kubernetes objects as the other hosts of its group (its partners). A
+// host that lags behind, or reads the wrong cluster, then hands its VIPs to a better host.
 //
-// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, exchanges the tracker's reports with
-// the partners, and saves the tracker's state (served.Memory). When the tracker asks for it, the package also lists all objects of the
-// Kubernetes clusters again.
+// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, and exchanges the tracker's reports
+// with the partners. When the tracker asks for it, the package also lists all objects of the Kubernetes clusters again.
+//
+// The proxy keeps serving while the daemon restarts. So the package saves the tracker's memory (served.Memory) in a file: what the proxy
+// serves, when that was last known to be up to date, and which cluster the group should read.
 package servedstate
 
 import (
@@ -27,7 +29,7 @@ import (
 	"headgate/vip/served"
 )
 
-// savePause is the minimum time between two writes of the tracker's state.
+// savePause is the minimum time between two writes of the tracker's memory.
 const savePause = 5 * time.Second
 
 // Daemon holds what this component needs from the daemon, in addition to the component.Host that all components get.
@@ -49,7 +51,7 @@ type Monitor struct {
 
 	lastRun atomic.Pointer[component.Sync] // the result of the reconcile loop's last pass
 	synced  chan struct{}                  // signals that lastRun has changed
-	unsaved chan struct{}                  // signals that the tracker's state must be saved
+	unsaved chan struct{}                  // signals that the tracker's memory must be saved
 
 	mu                 sync.Mutex // guards the fields below
 	tracker            *served.Tracker
@@ -90,7 +92,7 @@ func (monitor *Monitor) afterSync(run component.Sync) {
 	}
 }
 
-// withTracker calls use under the lock, and schedules a save if the tracker's state has changed.
+// withTracker calls use under the lock, and schedules a save if the tracker's memory has changed.
 func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) {
 	monitor.mu.Lock()
 	defer monitor.mu.Unlock()
@@ -101,13 +103,14 @@ func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) 
 	}
 }
 
-// load recreates the tracker from the state that the previous process has saved.
+// load recreates the tracker from the memory that the previous process has saved.
 func (monitor *Monitor) load(context.Context) error {
 	memory, err := statefile.Load(monitor.host.Paths.ServedCluster, statefile.JSON[served.Memory])
 	if err != nil {
 		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
-	// On a first start, the proxy is empty. Forget what the file says about the served state, and keep only which cluster the group reads.
+	// FirstStart means that the daemon has found no saved state for the proxy, so the proxy serves nothing, whatever the memory says. Keep
+	// only which cluster the group should read.
 	if monitor.host.FirstStart {
 		memory = served.Memory{GroupCluster: memory.GroupCluster}
 	}
@@ -119,8 +122,8 @@ func (monitor *Monitor) load(context.Context) error {
 	return nil
 }
 
-// saveLoop saves the tracker's state after each change. A full disk is not fatal: the status already reports it, and an outdated file
-// only makes this host's state look older than it is.
+// saveLoop saves the tracker's memory after each change. A full disk is not fatal: the status already reports it, and after a restart an
+// outdated file only makes the served objects look older than they are.
 func (monitor *Monitor) saveLoop(ctx context.Context) error {
 	failing := false
 	save := func() {
@@ -161,8 +164,8 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		finding = t.Finding(now)
-		// The reconcile loop has run, but the tracker has not seen the result yet, and still describes the configuration from before the restart.
-		// Tell the partners that the summary is not reliable.
+		// Just after a restart, the reconcile loop may have updated the proxy before the tracker has seen the result. The summary then still
+		// describes what the proxy served before the restart. The flag Unchecked tells the partners not to rely on it.
 		if hasSynced && !monitor.hasObservedRun {
 			s.Flags |= served.Unchecked
 		}

@@ -10,12 +10,14 @@ import (
 	"headgate/vip/served"
 )
 
-// digest checksums the Kubernetes objects that a gateway host has read, so that hosts can compare whether they have the same objects.
-// It does not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
+// digest checksums the Kubernetes objects that an edge host has read, so that hosts can compare whether they have the same objects. It does
+// not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
 //
-// Each object adds its checksum to the sum of one of several buckets. So an update only has to subtract and add the checksums of the
-// objects that have changed. There are several buckets because two hosts in a busy cluster rarely have exactly the same objects at the same
-// moment, but most of their buckets still agree.
+// The objects are spread over several buckets by their names, and each bucket has the sum of its objects' checksums. So an update only has
+// to subtract and add the checksums of the objects that have changed.
+//
+// A single sum would not do, because two hosts in a busy cluster rarely have exactly the same objects at the same moment. With buckets,
+// only those with a recent change differ.
 type digest struct {
 	// fromManifests is set if the objects come from manifests instead of a cluster.
 	fromManifests bool
@@ -26,8 +28,9 @@ type digest struct {
 // update returns the sums of a snapshot and of the other clusters that it uses.
 func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 	if objects.SecretGrants != nil {
-		// In this mode, headgate reads Secrets only in namespaces that grant access. A host keeps watching such a namespace after the last
-		// reference to it is gone. Two healthy hosts can therefore have different Secrets, so leave all Secrets out.
+		// SecretGrants is set if headgate may read Secrets only in certain namespaces. A host starts watching such a namespace when an object
+		// references a Secret in it, and keeps watching after that reference is gone. Two healthy hosts can therefore have different Secrets, so
+		// leave all Secrets out.
 		withoutSecrets := *objects
 		withoutSecrets.Secrets = nil
 		objects = &withoutSecrets
@@ -59,8 +62,8 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 // apply updates the sums for the objects that differ between two snapshots of a cluster. The sums may wrap around, which does no harm.
 func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	for _, kind := range snapshot.Kinds() {
-		// Skip the optional kinds, because hosts with different configurations may not all read them. Gateway API objects and EdgePolicies are
-		// optional too, but they always count.
+		// An optional kind is one that only some feature needs, so a host with another configuration may not read it. Skip such kinds, except for
+		// Gateway API objects and EdgePolicies.
 		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
 			continue
 		}
@@ -71,8 +74,10 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	}
 }
 
-// checksum identifies the version of an object. It is 0 for an object that other hosts need not have. Examples are a certificate from
-// ACME, which has neither a UID nor a file, and a Secret of another type than TLS, which is only read on demand.
+// checksum identifies the version of an object. It is 0 for an object that a healthy host may lack, so that this object makes no
+// difference. Two examples are:
+//   - A certificate from ACME, which comes neither from a cluster nor from a manifest.
+//   - A Secret of another type than TLS, which is only read on demand.
 func (d *digest) checksum(o snapshot.Object) uint32 {
 	if o == nil {
 		return 0

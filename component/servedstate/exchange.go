@@ -15,19 +15,20 @@ import (
 	"headgate/vip/served"
 )
 
-// The gateway hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags
-// behind the others (its partners). This file sends and receives these reports.
+// The edge hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags behind the
+// others (its partners). This file sends and receives these reports, and a served.Tracker compares them.
 //
-// A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated routes.
-// The served.Tracker makes that comparison, and its method SkipCheck waives it. monitor.configuredPartners is the number of partners in the
-// configuration, and monitor.partnerNames lists the partners that are currently alive.
+// A starting host waits for a partner's report before it takes any VIPs, so that it does not attract traffic with outdated routes. If no
+// report can arrive, Tracker.SkipCheck ends that wait.
+//
+// monitor.configuredPartners is the number of partners in the configuration, and monitor.partnerNames lists those that are alive.
 const (
 	topic gossip.Topic = "served" // identifies these messages among all calls between hosts
-	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the
-	// hosts' shared logical clock in step.
+	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, to keep the hosts' clocks
+	// in step (see message.Clock).
 	sendInterval   = time.Second
 	repeatInterval = 30 * time.Second
-	// membersInterval is how often a host that has nothing to send looks for new members.
+	// membersInterval is how often a host asks which partners are alive. While a configured partner is missing, it asks every sendInterval.
 	membersInterval = 5 * time.Second
 	callTimeout     = 2 * time.Second
 	// checkAttempts is how often a starting host tries an unresponsive partner. After that, it may take virtual IPs without a comparison.
@@ -36,8 +37,10 @@ const (
 
 // message is both the request and the response. It travels as the Head, the JSON part, of a group.Message.
 type message struct {
-	From   string        `json:"from"`
-	Clock  time.Duration `json:"clock"` // the sender's reading of the shared logical clock
+	From string `json:"from"`
+	// Clock is the sender's time on the group's clock, on which all times in a report are measured. Each host advances that clock by itself,
+	// and moves it forward when a partner sends a later time. So the hosts need no common wall clock.
+	Clock  time.Duration `json:"clock"`
 	Report served.Report `json:"report"`
 }
 
@@ -80,12 +83,12 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	partners := map[string]*partnerState{}
-	var listedAt time.Time
+	var membersFetchedAt time.Time
 	for {
 		partnersMissing := len(partners) < monitor.configuredPartners
-		listingIsDue := partnersMissing || time.Since(listedAt) >= membersInterval
-		if monitor.host.InGroup() && listingIsDue {
-			listedAt = time.Now()
+		fetchIsDue := partnersMissing || time.Since(membersFetchedAt) >= membersInterval
+		if monitor.host.InGroup() && fetchIsDue {
+			membersFetchedAt = time.Now()
 			monitor.updateMembers(ctx, partners)
 		}
 		for name, partner := range partners {
@@ -106,10 +109,10 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	names, err := monitor.host.Channel(topic).Members(ctx)
-	// After an error, names is empty, so this also stops the sending until the members can be listed again.
+	// Forget the partners that are not alive. After an error, names is empty, so nothing is sent until the members can be listed again.
 	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
-		return // The local process that knows the members is down, so do not tell the tracker that they are gone.
+		return // The local VIP process, which knows the members, is down. The partners may be fine, so do not tell the tracker.
 	}
 	for _, name := range names {
 		if partners[name] == nil {
@@ -141,9 +144,8 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// Backoff computes the next pause from the previous one and from the error. For ErrOlderRelease, which means that the partner's release
-		// lacks this exchange, it would return a very long pause. So pass nil instead of err, because the partner needs the report as soon as it
-		// is upgraded.
+		// Pass nil instead of err, to get the ordinary backoff for every error. Backoff would return a very long pause for ErrOlderRelease, which
+		// means that the partner's release lacks this exchange. But that partner needs the report as soon as it is upgraded.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

@@ -19,19 +19,20 @@ const busyAfter = 1500 * time.Millisecond
 // homeKey stands for the home cluster in maps that are keyed by cluster name.
 const homeKey = ""
 
-// observer tells a served.Tracker which Kubernetes objects this gateway host serves, and how healthy its watches are. The tracker
-// compares that with the other gateway hosts, the partners. For example, if a watch stalls and misses a new Ingress, this host's
-// checksums keep differing from its partners', and the tracker has the host list all objects again.
+// observer tells a served.Tracker which Kubernetes objects this edge host serves, and how healthy its watches are. The tracker compares
+// that with the other edge hosts of the group, the partners. For example, if a watch stalls and misses a new Ingress, this host's checksums
+// keep differing from its partners'. The tracker then asks for a new listing: a request for all objects of a cluster, with which every
+// watch begins.
 //
-// The home is the cluster, or the directory of manifests, from which the routes come. Any further clusters are called secondaries.
-// A run is one pass of the reconcile loop that has updated the proxy. Only the goroutine of Monitor.observe uses an observer.
+// The home is the cluster, or the directory of manifests, from which the routes come. Any further clusters are called secondaries. A run is
+// one pass of the reconcile loop that has updated the proxy. Only the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Monitor
 	digest          digest          // computes checksums of the served objects
 	lastDigestedRun *component.Sync // the last run that digest has processed
 	state           served.State    // describes what the proxy serves; updated by each observation
-	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy. A listing is a request for all objects,
-	// with which a watch begins. The key is the cluster's name, or homeKey.
+	// listingsByCluster describes, for each cluster, the last listing whose objects have reached the proxy. The key is the cluster's name, or
+	// homeKey.
 	listingsByCluster map[string]kubewatch.Reading
 	beats             uint64 // the last seen value of the reconcile loop's heartbeat counter
 	lastBeatAt        time.Time
@@ -91,20 +92,23 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	}
 	homeListing := o.appliedListing(homeKey, o.daemon.Watch, run)
 	secondaries := o.clusters.SecondariesInUse()
-	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
+	// division says how the traffic is divided among the clusters, and which one is the home. `headgate clusters` changes both.
+	division := o.clusters.Division(run)
 	result := served.Observation{
 		Sources: []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
 		// If all objects come from local files, listing them again costs nothing.
 		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0,
 		LossGuardActive: o.daemon.IsHoldingDeletions(), // a suspicious mass deletion is being held back
 		Busy:            time.Since(o.lastBeatAt) > busyAfter,
-		// ChangingHome is set while `headgate clusters home` switches to another cluster. It is not set if the watch cannot use its kubeconfig.
+		// While `headgate clusters home` moves the group to another home, the tracker tolerates that the hosts read different clusters. A host
+		// whose kubeconfig does not work is not making that move, so it gets no such tolerance.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
 	var secondaryNames []string
 	for i, other := range secondaries {
 		listed := o.appliedListing(other.Name, other.Watch, run).Began
-		// Each cluster has one bit in a 32-bit mask, and the home has the lowest. With more than 31 secondaries, several share a bit.
+		// A source is a cluster. The tracker describes sets of sources as 32-bit masks, in which the home has the lowest bit. With more than 31
+		// secondaries, several share a bit.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
 		result.Sources = append(result.Sources, served.Source{Bit: served.MainSourceBit << bitIndex, Failing: other.Failing, ListedAt: listed})
@@ -116,11 +120,12 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	}
 	o.updateChecksums(run)
 	o.state.Scope = o.comparisonScope(homeListing, secondaryNames)
-	o.state.Cluster = homeListing.Cluster
+	o.state.Cluster = homeListing.Cluster // an ID that the cluster itself supplies, unlike the configured name in state.Home
 	o.state.Shares = division.SharesFingerprint
 	o.state.SharesRevision = division.RecordVersion // the number of the last `headgate clusters` command that was applied
-	// `headgate clusters home` can make another cluster the home. During that switch, the listing and the run may come from different
-	// kubeconfigs. Wait until they agree, so that the new home's name is never reported with the old cluster's identity.
+	// During a switch to another home, the listing and the run may come from different kubeconfigs. state.Cluster comes from the listing, and
+	// ChosenHome from the run. So update the name only if both have the same kubeconfig, or the partners could get the new home's name with
+	// the old cluster's ID.
 	if homeListing.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}
@@ -138,7 +143,8 @@ func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames
 	return max(1, sum) // 0 is reserved for "unknown".
 }
 
-// appliedListing returns a cluster's latest listing that has reached the proxy.
+// appliedListing returns a cluster's latest listing that has reached the proxy, and remembers it. While a newer listing is still on its way
+// to the proxy, the result is the remembered one.
 func (o *observer) appliedListing(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
 		// InUse is the time at which snapshots began to come from this listing. Only a run that started after that time includes the listing.

@@ -26,7 +26,8 @@ type Delegation struct {
 
 // Extent describes the set of request paths that a routing rule can match.
 type Extent struct {
-	// The rule matches only Path if Exact is set. Otherwise it can match Path and every path below it.
+	// The rule matches only Path if Exact is set. Otherwise it can match Path and every path below it. For a regex, Path is the fixed folder
+	// with which all matches begin, such as "/api/" for ^/api/v[12].
 	Path  string
 	Exact bool
 	// LongerPrefixesWin is set if rules with a longer prefix take precedence over this rule.
@@ -34,7 +35,8 @@ type Extent struct {
 	LongerPrefixesWin bool
 }
 
-// WholeHost returns the Extent of a feature that captures all requests for a hostname, so that no route receives them.
+// WholeHost returns the Extent of a setting that takes all requests for a hostname away from the routes. It covers every path, and no
+// longer prefix wins over it.
 func WholeHost() Extent { return Extent{Path: "/"} }
 
 // readDelegations validates spec.delegate, and normalizes its hosts and paths in place. It reports mistakes to block.
@@ -64,8 +66,11 @@ func readDelegations(block *filter.Block, list []Delegation) {
 	}
 }
 
-// Delegations returns the entries that apply to a hostname. The most specific entry that covers the hostname always applies. If the
-// hostname is itself a wildcard, such as *.example.com, the entries that it covers apply too, such as shop.example.com.
+// Delegations returns the entries that apply to a route's hostname. Of the entries that cover the hostname, only the most specific one
+// applies: for shop.example.com, an entry with that name wins over one with *.example.com.
+//
+// If the hostname is itself a wildcard, the entries that it covers apply too. For example, a route for *.example.com can receive requests
+// for shop.example.com, so it must also obey the entry with that name.
 func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 	var mostSpecific *Delegation
 	for i := range p.Delegate {
@@ -98,8 +103,8 @@ func coversHost(pattern, name string) bool {
 // ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed. d.Paths may list
 // namespaces as patterns, such as team-*.
 //
-// For example, d.Paths is {"/": [shop], "/blog": [blog]}. The namespace shop may have a rule for the prefix "/", because blog's rule for
-// /blog wins over it. But shop may not have a regex that can match any path, and the result is then "/blog".
+// For example, "/" is delegated to the namespace shop, and "/blog" to blog. shop may have a rule for the prefix "/", because a rule for the
+// longer prefix /blog wins over it. But shop may not have a regex that can match any path, and the result is then "/blog".
 func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	rulePath := strings.TrimSuffix(extent.Path, "/")
 	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
@@ -111,7 +116,8 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 		lastSlash := strings.LastIndexByte(prefix, '/')
 		prefix = prefix[:max(0, lastSlash)]
 	}
-	if !matchesAny(d.Paths[prefix], namespace) { // If no prefix is delegated, the list is empty and matches no namespace.
+	// If no prefix is delegated, prefix is now "" and has no entry. The list is then empty, and matches no namespace.
+	if !matchesAny(d.Paths[prefix], namespace) {
 		return extent.Path
 	}
 	if extent.Exact || extent.LongerPrefixesWin {

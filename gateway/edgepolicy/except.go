@@ -30,8 +30,10 @@ type Exception struct {
 }
 
 // readException validates an entry, converts it to the form that is sent to nginx, and appends it to p.Exceptions.
-// Like the other functions in this file, it reports mistakes to block, which is the current position in the policy.
-// For example, block.Refuse(".path", ...) records a problem with the entry's path, and sets block.Invalid.
+//
+// The functions in this file report mistakes to block, which stands for a position in the policy, here spec.except[i]. For example,
+// block.Refuse(".path", ...) records a problem with spec.except[i].path, and sets block.Invalid. block.At returns a deeper position, and
+// the field "" means the position itself.
 func (p *Policy) readException(block *filter.Block, e Exception) {
 	e.Host = readHost(block, e.Host)
 	if e.Path != "" {
@@ -39,10 +41,10 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	block.CheckMaxLength(".methods", len(e.Methods), maxExceptMethods)
 	for i, method := range e.Methods {
-		block.At(".methods[%d]", i).CheckToken("", method) // A method must be an HTTP token. "" is the position that At has selected.
+		block.At(".methods[%d]", i).CheckToken("", method) // A method must be an HTTP token.
 		e.Methods[i] = strings.ToUpper(method)
 	}
-	matchesEveryURL := e.Host == "" && e.Path == ""
+	matchesEveryURL := e.Host == "" && e.Path == "" // readPrefix has turned the path "/" into "".
 	switch {
 	case block.Invalid: // A mistake has already been reported.
 	case e.Methods != nil && len(e.Methods) == 0:
@@ -53,11 +55,11 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// The exception is limited to some client IPs, which converted.From describes. The list of networks is pushed to nginx separately,
-		// through p.ExemptNetworks, and From.Addresses holds only its name.
+		// The exception is limited to some client IPs, which go into converted.From. The networks themselves are pushed to nginx as a separate
+		// object (p.ExemptNetworks), and From.Addresses is the name of that object.
 		//
-		// During an upgrade, an nginx worker of release 0.3 ignores From, and would exempt all clients. To make such a worker fail closed,
-		// converted.Methods gets a method that no request has, and the real methods go into From.
+		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. So converted.Methods
+		// gets a method that no request has, and the old worker exempts nobody. A current worker reads the real methods from From.Methods.
 		converted.Methods = []string{filter.NoMethod}
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)

@@ -38,14 +38,16 @@ type Policy struct {
 	Problems []problem.Problem
 	// Invalid is set if this version cannot be served.
 	Invalid bool
-	// accessHash is a hash of the raw checks and common fields, valid or not. It shows whether an edit has changed access control.
+	// accessHash is a hash of the raw JSON of the checks and of the Frame, valid or not. CanBeFallbackFor compares it between two versions of
+	// the policy, to see whether an edit has changed access control.
 	accessHash string
 	// mayHideCheck is set if a mistake, such as a misspelled block name, may hide a check that the author intended.
 	mayHideCheck bool
 	// Strength says how restrictive the policy's strictest check is.
 	Strength claim.Strength
-	// FailClosedTargets lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do.
-	// headgate does not support that. Because the author believes that these objects are protected, their requests are rejected (fail closed).
+	// FailClosedTargets lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate
+	// does not support such fields. If the policy may restrict access, its author believes that these objects are protected, so their requests
+	// are rejected (fail closed). Otherwise the list is empty.
 	FailClosedTargets []snapshot.PolicyTarget
 }
 
@@ -61,8 +63,8 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
-	// A filter.Block is the context for reading one part of the policy. It collects the errors (Refuse) and warnings (Warn) for a field
-	// such as ".except", or for the whole part ("").
+	// A filter.Block is not the Block above, but a position in the policy, here "spec". It collects the errors (Refuse) and warnings (Warn)
+	// for a field such as ".except", or for the position itself (""). They count only once recordOutcome has added them to p.
 	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
@@ -78,10 +80,9 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			accessFields[name] = spec[name]
 		}
 	}
-	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields from it. Problems with targets go into a
-	// block of their own, because they are recorded later than the others; see below.
+	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields such as targetRefs from it.
 	empty := len(spec) == 0
-	targetsBlock := filter.NewBlock(&object.Meta, "spec")
+	targetsBlock := filter.NewBlock(&object.Meta, "spec") // kept apart from specBlock, so that the rest can be judged without it below
 	refuseTargets(targetsBlock, spec)
 	specBlock.RefuseUnknown(spec, supportedSpecFields(kinds))
 	switch {
@@ -94,14 +95,15 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	p.recordOutcome(specBlock.Outcome)
 	p.validateOutsideSpec()
-	// Decide about FailClosedTargets. Suppose that an author selects a route with targetRefs, which headgate refuses. If the policy has a
-	// login, or a misspelled block that may be a login, the route must fail closed. If the policy has only a cache, the route keeps working.
+	// Decide whether the objects in a field such as targetRefs must fail closed. They must if the rest of the policy may restrict access, for
+	// example with a login, or with a misspelled block that may be a login. If the policy has only a cache, they keep working.
 	//
-	// Recording the refusal of targetRefs always sets mayHideCheck. So mayRestrict judges the rest of the policy first.
+	// Compute mayRestrict before recording targetsBlock, because the refusal of targetRefs itself sets mayHideCheck.
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
 	p.recordOutcome(targetsBlock.Outcome)
-	if mayRestrict && p.mayHideCheck { // If the policy has targets, mayHideCheck is set at this point.
-		p.FailClosedTargets = object.AllTargets() // empty unless the policy has a field such as targetRefs
+	// The test of mayHideCheck excludes no policy that has targets. It only skips the policies that cannot have any.
+	if mayRestrict && p.mayHideCheck {
+		p.FailClosedTargets = object.AllTargets()
 	}
 	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
 	p.accessHash = filter.Hash(text)
@@ -195,7 +197,7 @@ func (p *Policy) validateOutsideSpec() {
 	for _, field := range p.Misplaced { // unknown fields next to spec
 		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
 	}
-	if p.Draft != nil { // the newest manifest of the policy is invalid
+	if p.Draft != nil { // The newest manifest of the policy is invalid, and p may be an older version.
 		block.Refuse("", "the policy cannot be used: %s", snapshot.DraftMessage)
 	}
 	block.MayHideAccessCheck = block.Invalid

@@ -94,11 +94,14 @@ type Default struct {
 	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets selects individual objects. It is an alternative to Namespaces.
 	Targets []claim.Target `json:"Targets,omitempty"`
-	// Replaces lists the access control settings of other gateway products that this policy replaces, such as a Traefik Middleware. Each item
-	// has a fingerprint of the setting's content, so that routes can fail closed if the setting changes. Policy may be empty if the
-	// administrator wants to drop these settings without a replacement.
+	// Replaces lists the access control settings of another gateway product, such as a Traefik Middleware, that this policy takes the place of
+	// after a migration. Each item has a fingerprint of the setting as the administrator has confirmed it. If somebody then edits the
+	// Middleware, the fingerprint differs, and the routes fail closed.
+	//
+	// Policy may be empty. The entry then drops these settings without a replacement.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
-	// AppliesWhereReferenced selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
+	// AppliesWhereReferenced selects the objects that use an item of Replaces, such as every Ingress with that Middleware. It is an
+	// alternative to Namespaces and Targets.
 	AppliesWhereReferenced bool `json:"WhereNamed,omitempty"`
 }
 

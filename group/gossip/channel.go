@@ -14,9 +14,9 @@ import (
 // Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/host-channel.md). This file has
 // both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
 //
-// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. Each side checks the other's
-// key right after the handshake, before it sends or reads any data. The check is not part of the handshake, because an aborted handshake
-// would keep the server from reporting which host has the wrong key.
+// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. The handshake itself only
+// checks that the greeting is well-formed. Each side checks the other's key right after the handshake, before it sends or reads any data.
+// If a wrong key aborted the handshake, the server would never see the client's greeting, and could not report which host has that key.
 const (
 	channelLabel = "gossip channel" // the label for deriving the TLS key from the shared secret
 	controlPath  = "/v1/control"    // the URL path for control requests, which have a JSON body
@@ -35,7 +35,7 @@ func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.gre
 func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
-	// If the client asks for a key that a rotation has replaced, the server sets RetiredAt to the time at which that key was retired.
+	// A server sets RetiredAt if the client uses a key that a rotation has replaced. It is the time at which that key was retired.
 	if localGreeting.RetiredAt != "" {
 		subject.OrganizationalUnit = []string{localGreeting.RetiredAt}
 	}
@@ -96,7 +96,8 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 	return conn, nil
 }
 
-// checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret.
+// checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret. A
+// certificate carries no Verdict (the reason for a refusal), so the client works it out here, and writes it into the server's greeting.
 func (c Caller) checkServer(state tls.ConnectionState) error {
 	server := greetingOf(state)
 	switch {
@@ -126,7 +127,8 @@ func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 
 // admitsClient reports whether the client of a connection is in this group and has a key that is valid now.
 func (g *Gossip) admitsClient(remoteAddress string, state tls.ConnectionState) bool {
-	// authenticate looks up the key that the greeting names, and tests it with proves. The verdict `welcome` means accepted.
+	// authenticate looks up the secret that the client's greeting names, and calls proves to test whether the client really has it. The
+	// verdict `welcome` means that the client is accepted.
 	proves := func(secret Secret) bool { return provesSecret(state, secret) }
 	return g.authenticate(hostOf(remoteAddress), greetingOf(state), proves).Verdict == welcome
 }

@@ -10,15 +10,16 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// This file handles name clashes, in which two edge hosts are configured with the same name. memberlist does not resolve them, so the
-// two processes contact each other, and the younger one refuses to serve.
+// This file handles name clashes, in which two edge hosts are configured with the same name. memberlist does not resolve them, so the two
+// processes contact each other, and the younger one "refuses to serve". It stays running, but NameClashMessage then returns a message, and
+// the VIP process takes no VIPs for as long as it does.
 
 const (
 	// clashTieWindow is the age difference up to which two processes count as equally old, so that their random instance numbers decide the
 	// clash. Such small differences are unreliable, because the two ages are measured at different moments.
 	clashTieWindow = time.Second
-	// newProcessAge is the age up to which a process refuses to serve as soon as it sees its name elsewhere, even before it has contacted
-	// the other process.
+	// newProcessAge is the age up to which a process expects to be the younger one. If it sees its name elsewhere, it refuses to serve at
+	// once, even before it has contacted the other process.
 	newProcessAge = 30 * time.Second
 	// maxClashPollFailures is the number of consecutive failed polls after which the other process counts as gone.
 	maxClashPollFailures = 3
@@ -130,8 +131,8 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
-	// theirGreeting has the other host's name, and its Verdict says whether that host has accepted our key. response describes the other
-	// process.
+	// theirGreeting has the other host's name, and its Verdict is welcome if that host has accepted our key. response has the other process's
+	// instance number and age.
 	theirGreeting, response, err := g.sendHello(ctx, address)
 	if ctx.Err() != nil {
 		return

@@ -161,7 +161,8 @@ type Member struct {
 	LegacyProtocol bool `json:"legacyProtocol,omitempty"`
 }
 
-// KnowsPolicies is a word that a host includes in its Meta if its release enforces EdgePolicies.
+// KnowsPolicies is a word that a host includes in its Meta if its release enforces EdgePolicies. `headgate doctor` looks for it, to find
+// members that are too old for that.
 const KnowsPolicies = "policies"
 
 // Gossip is this host's membership in the group. It is safe for concurrent use.
@@ -189,7 +190,7 @@ type Gossip struct {
 	mu      sync.Mutex // guards the fields below
 	members map[string]Member
 	links   map[string]*link // the state of the TLS connection to each member
-	clash   clash            // set while another process has this host's name
+	clash   clash            // set while another process has this host's name, which is called a name clash
 }
 
 // New opens the port and immediately starts responding to other hosts, because memberlist cannot separate the two steps.
@@ -260,13 +261,11 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center. It shortens memberlist's adaptive timeouts (Lifeguard), because
-// they would slow down failure detection between two hosts. It also frees the name of a dead host quickly, so that the host can return with
-// a new address.
+// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = g.cfg.Host
-	conf.Label = g.cfg.Cluster
+	conf.Label = g.cfg.Cluster // memberlist puts the label in front of every packet and stream, which keeps different groups apart.
 	conf.Transport = t
 	conf.BindAddr = g.cfg.Bind.Addr().String()
 	conf.BindPort = t.GetAutoBindPort()
@@ -276,11 +275,12 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.PushPullInterval = 15 * time.Second
 	// Gossiping at the same moments as probing saves wake-ups of an idle process. Gossip.broadcastQuickly speeds up urgent updates.
 	conf.GossipInterval = conf.ProbeInterval
-	// SuspicionMult also determines how many other hosts should confirm that a host has failed. With 3 instead of 2, memberlist would wait for
-	// more confirmations than a group of three hosts can give.
+	// The next two settings limit memberlist's adaptive timeouts (Lifeguard), which would slow down failure detection in a small group.
+	// memberlist delays declaring a host dead until SuspicionMult - 2 other hosts have confirmed the failure. With the value 2, it waits for
+	// no confirmation, which a small group may be unable to give.
 	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
-	conf.DeadNodeReclaimTime = time.Second
+	conf.DeadNodeReclaimTime = time.Second // Free the name of a dead host quickly, so that the host can return with a new address.
 	conf.UDPBufferSize = min(maxPacketBytes, g.cfg.MTU-packetHeaderBytes)
 	d := &delegate{g} // receives memberlist's callbacks: for metadata, joins and leaves, name clashes, and pings
 	conf.Delegate = d
@@ -322,8 +322,8 @@ func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.Add
 // Address returns the address that this host advertises.
 func (g *Gossip) Address() netip.AddrPort { return g.address }
 
-// Close announces that this host leaves the group, and stops the Gossip. If this host has lost a name clash, it skips the
-// announcement, which would remove the other process with that name from the group.
+// Close announces that this host leaves the group, and stops the Gossip. It skips the announcement if this host refuses to serve because
+// another process has the same name. The members know hosts only by name, so they would remove that other process.
 func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {

@@ -18,7 +18,9 @@ const (
 	maxRetired = 16
 )
 
-// keyring holds the shared secrets with which the edge hosts protect their gossip. Its file has one secret per line, followed by:
+// keyring holds the shared secrets with which the edge hosts protect their gossip. It starts as a copy of the secrets that the
+// administrator has configured. A rotation then replaces the secret in the keyring, but not in the configuration, so the keyring has a file
+// of its own. That file has one secret per line, followed by:
 //
 //	turn N              the version, which increases whenever another secret comes into use
 //	seed ID,ID          the IDs of the configured secrets from which the keyring was created
@@ -26,7 +28,7 @@ const (
 type keyring struct {
 	Secrets []Secret // the first is used for sending, and all are accepted
 	Retired []retiredKey
-	Seed    string // shows whether the configured secrets have changed since the keyring was created
+	Seed    string // the IDs of the configured secrets; openKeyring compares it to notice that the administrator has changed them
 	Turn    uint64 // the version
 }
 
@@ -154,9 +156,11 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 	return k.Retired[i].At, true
 }
 
-// openKeyring loads the keyring file, or creates it from the configured secrets. If the administrator has changed the configured secrets
-// since the file was created, they take precedence, and the file's secrets remain accepted. A damaged file is logged, set aside and
-// replaced. With an empty path, nothing is stored.
+// openKeyring loads the keyring file, or creates it from the configured secrets. A damaged file is logged, set aside and replaced. With an
+// empty path, nothing is stored.
+//
+// The file normally wins, because it has the result of any rotation. But if the administrator has changed the configured secrets, they come
+// into use, and the file's secrets only remain accepted.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
 	fresh := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
 	if path == "" {
@@ -194,8 +198,8 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 			next.Secrets = append(next.Secrets, s)
 		}
 	}
-	// A configured secret may have been retired by an earlier rotation. withSecrets makes it valid again. It removes no secret here, so it
-	// needs no time.
+	// A configured secret may be listed in Retired from an earlier rotation. Call withSecrets only to take it off that list. The time is
+	// unused, because no secret is retired here.
 	next = next.withSecrets(next.Secrets, time.Time{})
 	return next, writeKeyring(path, next)
 }

@@ -31,9 +31,11 @@ const (
 	legacyLabel   = "gossip control" // the HKDF label of the key
 	randomBytes   = 16
 	maxFrameBytes = 60 << 10
-	// tlsMarker begins the random bytes of a server that supports the TLS channel. A current client then switches to TLS, and an old
-	// client takes the marker for random bytes. An attacker cannot force a downgrade by changing the marker: both sides derive the key from
-	// these bytes, so the exchange would fail.
+	// tlsMarker lets two current hosts switch to TLS. A client that does not know the server's release starts with this protocol. A current
+	// server begins its 16 random bytes with the marker, and a current client then disconnects and uses TLS. An old client just takes the
+	// marker for random bytes.
+	//
+	// An attacker cannot force a downgrade by removing the marker: both sides derive the key from these bytes, so the exchange would fail.
 	tlsMarker = "TLS3"
 )
 

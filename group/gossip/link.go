@@ -22,7 +22,7 @@ type process struct {
 type link struct {
 	process
 	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol. That proves that it really
-	// runs an old release.
+	// runs an old release, so sendLegacy need not test that again.
 	legacyConfirmed atomic.Bool
 
 	mu     sync.Mutex     // guards client
@@ -57,9 +57,11 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 	return l.clientFor(caller).exchange(ctx, r)
 }
 
-// sendLegacy sends a request in the legacy protocol. The member's metadata says that it needs this protocol, but an attacker could force a
-// downgrade by replaying gossip from before an upgrade. So sendLegacy first confirms the metadata with a hello that contains no secrets.
-// Only an old release that has our key can respond to that hello.
+// sendLegacy sends a request in the legacy protocol, which has no forward secrecy. The member's metadata says that it needs this protocol.
+// But an attacker could replay the metadata from before the member's upgrade, to get a request with secrets sent this way.
+//
+// So sendLegacy first sends a hello that contains no secrets. An upgraded member makes that fail with errSupportsTLS, and an attacker
+// cannot respond without our key.
 func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
 	if !l.legacyConfirmed.Load() {
 		peerGreeting, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())

@@ -11,11 +11,13 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Each host has a keyring: a list of shared secrets, also called keys. It encrypts with the first secret, and accepts all of them.
-// During a rotation, the list goes from [old] through [old, new] and [new, old] to [new]. The keyring's Turn is its version, which
-// increases whenever another key comes into use.
+// A rotation replaces the secret that all hosts of the group share. In this file, "key" and "secret" mean the same.
+//
+// Each host has a keyring, which is a list of keys. The host encrypts with the first one, the key in use, and accepts all of them. During a
+// rotation, the list goes from [old] through [old, new] and [new, old] to [new]. The keyring's Turn is its version, which increases
+// whenever another key comes into use.
 
-// Outcome is the result of a key rotation step on one host. A rotation replaces the secret that all hosts of the group share.
+// Outcome is the result of one step of a rotation on one host.
 type Outcome struct {
 	// Host is the name of a member, or the address of a configured peer that has not joined.
 	Host string `json:"host"`
@@ -48,8 +50,9 @@ var ErrRotation = errors.New("the key was not rotated")
 //
 // If step 1 fails on a member, or step 2 on this host, RotateKey rolls step 1 back and returns ErrRotation.
 //
-// Step 3 is skipped if step 2 has failed on a member, or if a configured peer is absent. For example, a host is switched off during the
-// rotation. The others still accept the old key, so the host can join again and fetch the new key. The operator then calls FinishRotation.
+// Step 3 is skipped if step 2 has failed on a member, or if a configured peer is absent, for example because it is switched off. The
+// members then still accept the old key, so the absent host can join again and fetch the new key. After that, the operator calls
+// FinishRotation.
 //
 // Anyone who has the current secret can join and receive the new secret. After a leak, write a new secret file on all hosts instead.
 func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
@@ -107,9 +110,10 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 	return nil
 }
 
-// FinishRotation completes an unfinished rotation, so that all members accept only the key that this host uses. If a member cannot use that
-// key, FinishRotation returns ErrRotation and retires nothing. The result also lists the configured peers that are absent. The operator
-// must copy the new secret to them by hand.
+// FinishRotation completes a rotation whose step 3 was skipped, so that all members accept only the key that this host uses. It first
+// repeats step 2. If a member cannot use the key, FinishRotation returns ErrRotation and retires nothing.
+//
+// An absent peer does not stop it. The result lists such peers, and the operator must copy the new secret to them by hand.
 func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	if !g.rotationMu.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
@@ -279,7 +283,8 @@ func forgetKey(k keyring, id string) (keyring, error) {
 	return keyring{Secrets: remainingSecrets, Retired: k.Retired, Seed: k.Seed, Turn: k.Turn}, nil
 }
 
-// adoptPeerKeyring takes the secrets from a peer's response if the peer's keyring is newer than the local keyring.
+// adoptPeerKeyring lets a host catch up with a rotation that it has missed. It takes the secrets from a peer's response to a hello, which
+// this host sends before it joins, if the peer's keyring is newer than the local one.
 func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 	// Ignore a response without secrets, which is the usual case, and one with more secrets than a keyring can have.
 	if len(response.Secrets) == 0 || len(response.Secrets) > maxSecrets {
@@ -294,6 +299,7 @@ func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 		peerSecrets = append(peerSecrets, s)
 	}
 	return g.updateKeyring(func(k keyring) (keyring, error) {
+		// KeyringVersion is the Turn of the peer's keyring.
 		if response.KeyringVersion <= k.Turn {
 			return k, nil // a rotation has updated this host in the meantime
 		}
@@ -344,9 +350,10 @@ func (g *Gossip) installKeys(next keyring) error {
 	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
 		return fmt.Errorf("use a key: %w", err)
 	}
-	// Remove the unwanted keys, but only from the end of the list. In memberlist v0.7.0, removing any other key shifts the elements of a
-	// slice that other goroutines are reading, which is a data race.
-	for { // ends at the latest when only the key in use is left
+	// Remove the unwanted keys from the end of the list. UseKey has moved the key in use to the front, so the key that it replaces comes after
+	// it. In memberlist v0.7.0, removing any key but the last shifts the elements of a slice that other goroutines are reading, which is a
+	// data race.
+	for { // ends when the last key is a wanted one
 		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]
 		if slices.ContainsFunc(wanted, func(key []byte) bool { return bytes.Equal(key, last) }) {

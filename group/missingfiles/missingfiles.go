@@ -3,9 +3,9 @@
 // When a host joins a group of edge hosts, it asks the other hosts which files they have, and expects the administrator to install the same
 // files. Only the names travel between hosts, because only root may install code and nginx directives.
 //
-// A host with missing files leaves the virtual IPs to the other hosts. For that reason, a file that appears on another host later does not
-// count as missing. Otherwise, when the administrator rolls out a new plugin one host at a time, all remaining hosts would give up their
-// virtual IPs. Package group/drift reports those later differences.
+// A host with missing files leaves the virtual IPs to the other hosts. So the list is fixed when the host joins, and a file that appears on
+// another host later does not count as missing. Otherwise, installing a new plugin on the first host would make all other hosts give up
+// their virtual IPs. Package group/drift reports such later differences.
 package missingfiles
 
 import (
@@ -74,7 +74,7 @@ func (c *Checker) Start(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected = stored
-	if c.cfg.IsNew && stored.isMet() { // without a state file, stored is empty, which counts as met
+	if c.cfg.IsNew && stored.isMet() { // isMet means here that there is no state file yet.
 		c.store(expectation{AwaitsList: true})
 	}
 	return nil
@@ -142,7 +142,7 @@ func (c *Checker) refresh(ctx context.Context) {
 	switch {
 	case next.AwaitsList && responded > 0:
 		next = expectation{Files: peerFiles}
-	case allResponded:
+	case allResponded: // Only then is it certain that no other host has a file any more.
 		removedEverywhere := without(next.Files, peerFiles)
 		next.Files = without(next.Files, removedEverywhere)
 	}
@@ -188,9 +188,9 @@ func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
-		// A host of release 0.3 does not support this request, which counts as a response without files. Suppose that it counted as a failure
-		// instead. This host would then keep waiting until the other host is upgraded, perhaps weeks later. If a new plugin were being rolled out
-		// at that time, this host would wrongly count the plugin as missing.
+		// A host of release 0.3 does not support this request. That counts as a response without files, so that the wait for the list ends.
+		// Otherwise this host would get the list only after the other host's upgrade, perhaps weeks later, and would count a plugin that is being
+		// rolled out at that time as missing.
 		if result.Err != nil && !result.Unsupported() {
 			failed++
 			continue

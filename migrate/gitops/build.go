@@ -64,8 +64,8 @@ func (b *build) withoutFiles(files map[string]bool) *build {
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
-	// If the folder is not in the input, there is nothing to build. Usually that deserves only a note (Alike). But the deployment's patches
-	// might apply to files that are in the input. In that case, warn that the result may be Different from the cluster.
+	// If the folder is not in the input, there is nothing to build, and usually a note (the level Alike) is enough. But if the deployment has
+	// patches or components, they might change objects that are in the input. The finding is then a warning (the level Different).
 	if d.Folder == "" {
 		level := report.Alike
 		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 {
@@ -76,15 +76,16 @@ func (f *Files) buildDeployment(d deployment) *build {
 		return b
 	}
 	// The stager copies the files into an in-memory file system, and runs Kustomize there. While copying, it lists the folders in s.folders,
-	// and the unpatched objects in s.inputs. It embeds b, so s.objects and s.failure are the same fields as b.objects and b.failure.
+	// and the unpatched objects in s.inputs. It embeds b, so its methods write their results to b.objects and b.failure.
 	s := &stager{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
 	if d.Failure != "" { // the Flux Kustomization or Argo CD Application itself could not be read
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
 	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
-	// Argo CD does not run Kustomize on a plain folder, which has no kustomization and no subfolder with one. If a folder has no
-	// kustomization, copyFolder sets kustomizationPath to the folder itself.
+	// Argo CD deploys a plain folder without running Kustomize. A folder is plain if it has no kustomization, and if it is the only folder
+	// that was copied, which means that no subfolder has one either. copyFolder marks a missing kustomization by setting kustomizationPath to
+	// the folder itself.
 	lacksKustomization := top.kustomizationPath == top.sourceDir
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
@@ -158,8 +159,9 @@ func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	return o
 }
 
-// reportUnknownHashes reports references to generated objects whose data could not be read. For example, a secretGenerator "users" reads
-// an encrypted file. Kustomize appends a hash of the data to the name, so our "users-7h2k9t5m4c" is not the name that the cluster has.
+// reportUnknownHashes reports references to generated objects whose data could not be read. For example, a secretGenerator "users" reads an
+// encrypted file. Kustomize appends a hash of the data to the name, and writes the result, such as "users-7h2k9t5m4c", into each reference.
+// This build lacked the real data, so its hash differs from the one in the cluster.
 func (s *stager) reportUnknownHashes(withoutData []object) {
 	for _, generated := range withoutData {
 		name := framework.NewObject("", generated.manifest, "").Name // metadata.name, such as "users-7h2k9t5m4c"
@@ -179,9 +181,9 @@ var (
 	// failedFolder matches the name of an in-memory folder in a Kustomize error. The stager names these folders by their index, so "path
 	// '/k2': " means stager.folders[2]. The last match in an error is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the part of a Kustomize error that quotes file contents, which withoutContent removes. The first alternative is an
-	// exception. It matches text such as `unknown field "patchs"`, which withoutContent keeps. Without this alternative, the quotes around the
-	// field's name would match the second alternative.
+	// quotedContent matches the part of a Kustomize error that quotes file contents, which withoutContent removes. It also matches text such
+	// as `unknown field "patchs"`, but only to protect it: withoutContent keeps that match. Otherwise the quotes around the field's name would
+	// count as the start of file contents.
 	quotedContent = regexp.MustCompile(`(?s)` +
 		`unknown field \\*"\w+\\*"|` + // the quotes may be escaped
 		"[\n`{\"].*|" + // everything from the first line break, backtick, brace or quote

@@ -13,9 +13,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// replaceHelmCharts replaces the helmCharts of a kustomization by Flux HelmReleases with the same values. The migration never runs Helm,
-// but it can still read a gateway product's settings from the values. The stager s builds the in-memory copy of the input on which
-// Kustomize runs, and folder is the copy of k's folder.
+// replaceHelmCharts replaces the helmCharts of a kustomization by Flux HelmReleases with the same values. The migration never runs Helm.
+// But the chart may install a gateway product, such as Traefik, and the migration can read that product's settings from the values of a
+// HelmRelease.
+//
+// Kustomize runs on an in-memory copy of the input, which the stager s builds. folder is the copy of k's folder.
 func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
@@ -42,7 +44,8 @@ type release struct {
 	values                          framework.Map
 }
 
-// manifest returns the release as a Flux HelmRelease, with the values of its files inlined. An unreadable file stays in valuesFrom.
+// manifest returns the release as a Flux HelmRelease, with the values of its files inlined. The name of a file that read cannot supply
+// stays in valuesFrom, which tells the migration that the values are incomplete.
 func (r release) manifest(read func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
 	// ToMap converts the typed values, such as []string, to the generic JSON types that inlineValues expects. inlineValues then merges the
@@ -59,11 +62,13 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
-// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass such files to Helm by
-// hand, or the files belong to a wrapper chart. They matter because they may configure access control for all routes.
+// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. They matter because they may
+// configure access control for all routes. Users pass such files to Helm by hand, or the files belong to a wrapper chart: a chart of their
+// own that has the product's chart as a dependency.
 //
 // For each product (a gateway such as Traefik or Kong), the function finds the files by their names, and adds one HelmRelease with their
-// values to the input. It skips a product if the input is a whole cluster, or already has a workload or a release of the product.
+// values to the input. It does not guess if the real values can be known (in.Installs): if the input is a whole cluster, or already has a
+// workload or a release of the product.
 func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
@@ -104,8 +109,8 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			if err := yaml.Unmarshal(text, &values); err != nil {
 				return text
 			}
-			// A wrapper chart nests the values under the name of the product's chart. Return only that part, as JSON. An empty file, for which
-			// values is nil, takes this path too, so that it does not count as unreadable.
+			// A wrapper chart nests the values under the name of the product's chart, as in "kong: {…}". Return only that part, as JSON. For an
+			// empty file (values is nil), the same code returns {}, because empty text would count as unreadable.
 			if values[chartName] != nil || values == nil {
 				return []byte(report.CompactJSON(framework.ToMap(values[chartName])))
 			}

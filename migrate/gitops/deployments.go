@@ -108,9 +108,9 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// A patch in this object may use a variable, such as ${DOMAIN}, whose value comes from this object's own postBuild. That value was unknown
-	// when the file was read, so the variable was replaced by a placeholder. Turn each placeholder back into its variable, which gets its
-	// value after the build.
+	// A patch in this Flux Kustomization may contain a variable, such as ${DOMAIN}, that is defined in the same object's postBuild. When the
+	// file was read, that value was not known yet, so the variable was replaced by a placeholder (a made-up value). Put ${DOMAIN} back into
+	// the patch. The substitution after the build then gives it the right value.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
@@ -175,7 +175,9 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 // buildAll builds the folders that Flux and Argo CD deploy, and then each kustomization that nothing references.
 //
 // The result of a build can contain new or patched Flux Kustomizations and Argo CD Applications, which need builds of their own. For
-// example, a Flux Kustomization often adds postBuild to its children. So buildAll repeats until the list of deployments no longer changes.
+// example, one Flux Kustomization often deploys others, and patches their variables. So buildAll works in rounds. The first round finds the
+// deployments in the files as they are written, and each later round finds them in the previous round's builds. It stops when they no
+// longer change.
 func (f *Files) buildAll() []*build {
 	const maxRounds = 20
 	candidateFolders := f.kustomizationFolders()
@@ -208,9 +210,9 @@ func (f *Files) buildAll() []*build {
 	return builds
 }
 
-// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys, and the
-// objects of these files are left out of the result. For example, if the deployed overlay "prod" and the unused overlay "test" share a
-// base, then the objects of the base come only from the build of "prod".
+// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys. Their
+// objects are left out of the result, so that they appear only in their deployed form. For example, Flux deploys the overlay "prod", and
+// the unused overlay "test" has the same base. The objects of the base then come only from the build of "prod".
 func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool, buildOne func(deployment) *build) (builds []*build) {
 	reachedFiles := maps.Clone(managedFiles)
 	for _, folder := range folders {
@@ -223,16 +225,17 @@ func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool
 	return builds
 }
 
-// kustomizationFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The
-// remaining folders matter only if no build reaches them, for example because they form a cycle.
+// kustomizationFolders returns the folders that have a kustomization, in the order in which buildUnreferenced should try them. First come
+// those that no other kustomization references, such as overlays, because their builds also cover their bases. Then come all folders, for
+// those that no build has reached, for example because they reference each other in a cycle.
 func (f *Files) kustomizationFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}
 	for _, file := range f.addedFiles { // the files that the user has added
 		folder := path.Dir(file)
-		// Kustomize also accepts the file name "Kustomization", which is never in addedFiles because it has no extension. So if this file is not
-		// a kustomization, look for a file of that name in the same folder.
+		// Kustomize also accepts a file that is called just "Kustomization". Such a file has no extension, and so is never in addedFiles. It is
+		// found through its neighbours: for any other file, try that name in the same folder.
 		if !isKustomization(file) {
 			file = path.Join(folder, "Kustomization")
 		}
@@ -262,7 +265,7 @@ func (f *Files) kustomizationFolders() []string {
 		}
 	}
 	unreferenced := slices.DeleteFunc(slices.Clone(folders), func(folder string) bool { return referenced[folder] })
-	return append(unreferenced, folders...) // The duplicates do no harm, because a folder that a build has reached is skipped.
+	return append(unreferenced, folders...) // The duplicates do no harm, because buildUnreferenced skips a folder that a build has reached.
 }
 
 // deploymentDocuments returns the documents that may describe a deployment or hold its variables. They come from the results of the

@@ -38,13 +38,13 @@ type notes struct {
 	unreadablePolicies map[string]string
 }
 
-// add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is lost.
+// add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is left out.
 func (n *notes) add(level report.Level, subject, format string, args ...any) {
 	n.findings = append(n.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
 }
 
-// recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
-// text mentions will fail closed.
+// recordUnreadablePolicy records the text of a document that could not be read, if its kind is a policy that may restrict access. The
+// migration cannot tell which routes such a policy protects, so it makes every route that the text mentions fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
 	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic, and so cannot restrict access.
 	const unknownAPIVersion = ""
@@ -199,7 +199,7 @@ func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 	fewestTypos := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
-		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
+		// A kind for UDP is not a typo of its twin for TCP, although the names differ in only two letters, as UDPIngress and TCPIngress do.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
 		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind) // if both differ, it is probably an unrelated kind

@@ -31,14 +31,14 @@ type Files struct {
 	Repository Repository
 	// SkippedFolders were not added, although they may hold overlays. The report names them.
 	SkippedFolders []string
-	// KeepVariables leaves a ${NAME} without a value unchanged, because it may be a variable of a shell or of nginx. The option has no effect
-	// if the input uses Flux.
+	// KeepVariables leaves a ${NAME} without a value as it is, because it may be a variable of a shell or of nginx. Otherwise it is taken for
+	// a variable that is filled in at deployment; see Read. The option has no effect if the input uses Flux.
 	KeepVariables bool
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
 
-	// content holds the files by their absolute paths. addedFiles lists the paths that were passed to Add, in order, and displayNames has
-	// the name that the user wrote for each.
+	// content holds every file that was added or read from the Repository, by its absolute path. addedFiles lists only the paths that were
+	// passed to Add, in order, and displayNames has the name that the user wrote for each of them.
 	content      map[string][]byte
 	addedFiles   []string
 	displayNames map[string]string
@@ -48,8 +48,8 @@ type Files struct {
 	// sources has the document from which each object of the input was made.
 	sources map[*framework.Object]Document
 
-	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value gets a placeholder, so that its object
-	// can still be parsed and converted. The output then has the variable again.
+	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value is replaced by a placeholder, a made-up
+	// value with which its object can still be parsed and converted.
 	configMapVariables map[string]string // the values from the ConfigMaps that Flux references
 	placeholders       map[string]string // by the variable's name
 	nextPlaceholder    int               // the number of the next placeholder
@@ -88,8 +88,10 @@ func (f *Files) Add(name string, content []byte) {
 	}
 }
 
-// Read builds all files, and adds the resulting objects to in. Variables without a value are replaced by placeholders. The returned
-// Replacer turns the placeholders in the output back into those variables.
+// Read builds the kustomizations among the files, and adds the objects that would be deployed to in.
+//
+// A variable without a known value, such as ${DOMAIN}, is replaced by a placeholder. Apply the returned Replacer to the output of the
+// migration, to turn each placeholder back into its variable.
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.input = in
 	for _, folder := range f.SkippedFolders {
@@ -101,7 +103,8 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.sources = map[*framework.Object]Document{}
 	f.usesFlux = slices.ContainsFunc(f.addedFiles, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
-	// Collect the objects of all builds, and then those of the files that no build uses.
+	// Collect the objects of all builds, and then those of the files that no build uses. A build is the result of running Kustomize on one
+	// folder.
 	builds := f.buildAll()
 	fileNotes := &notes{} // collects findings for the migration report
 	deployed := filesOf(builds)
@@ -121,9 +124,11 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	for _, finding := range fileNotes.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
-	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
-	// Two overlays of the same base can produce the same object. If one overlay does not build, its patch might have restricted access, so the
-	// object must fail closed. The input keeps the first of two objects with the same name, so add the unreliable objects first.
+	// The input gets the raw text of each policy that could not be parsed. The migration makes the routes that this text mentions fail closed.
+	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies)
+	// Add the unreliable objects first, because the input keeps only the first of two objects with the same name. For example, two overlays
+	// produce the same Ingress, and one of them does not build. Its patch might have restricted access, so the unreliable Ingress must be the
+	// one that is kept, and that fails closed.
 	for _, d := range f.documents {
 		if d.UnreliableReason != "" {
 			f.addObject(d)
@@ -188,8 +193,8 @@ func (f *Files) addObject(d Document) {
 			o.UnreliableReason = d.UnreliableReason // only reported if a converter reads the object
 		}
 	}
-	// Record the variables that will appear in the output. An object with FromAnnotation is skipped, because it is itself the output of an
-	// earlier migration.
+	// Record which variables the converted routes and policies will contain, so that the report can list them. FromAnnotation marks an object
+	// that an earlier migration has written, and such an object does not count.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
 		f.recordUsedPlaceholders(string(d.JSON))
 	}
@@ -197,9 +202,11 @@ func (f *Files) addObject(d Document) {
 	f.input.Add(o)
 }
 
-// markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the old gateway, and its unknown values may restrict
-// access to all routes, so those routes must fail closed. The migration does exactly that if it cannot resolve an entry of valuesFrom. So
-// this function adds an entry that cannot be resolved, and uses the reason as its text.
+// markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the gateway that the user migrates from, such as
+// ingress-nginx. Its unknown Helm values may restrict access to all routes, so those routes must fail closed.
+//
+// The migration already makes them fail closed if it cannot resolve an entry of spec.valuesFrom. So this function appends such an entry:
+// the plain string reason, where a reference to a ConfigMap or Secret belongs.
 func markValuesAsIncomplete(release framework.Map, reason string) {
 	if spec, found := release["spec"].(framework.Map); found {
 		sources, _ := spec["valuesFrom"].([]any)

@@ -110,8 +110,10 @@ func (f *Files) kustomizationIn(folder string) string {
 }
 
 // folderOf finds the folder that a Flux Kustomization or an Argo CD Application deploys, or returns "". file defines that object, and
-// wanted is the object's path, which is relative to the root of the repository. If the root is unknown or lacks the folder, every folder
-// above file is tried as the root.
+// wanted is the object's path, which is relative to the root of the repository.
+//
+// If the root is unknown or lacks the folder, folderOf guesses the root. For the file /repo/flux/apps.yaml and the path apps/prod, it tries
+// /repo/flux/apps/prod, /repo/apps/prod and /apps/prod.
 func (f *Files) folderOf(file, wanted string) string {
 	wanted = path.Clean("./" + wanted)
 	if f.Repository != nil {

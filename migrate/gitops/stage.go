@@ -50,7 +50,7 @@ type stager struct {
 	// inputs holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
 	inputs []object
 	kinds  map[string]bool
-	// hasMissingResources is set once resources were left out, such as those of a remote base or a chart.
+	// hasMissingResources is set once resources were left out, such as those of a remote base or a chart. Patches may then lack their targets.
 	hasMissingResources bool
 	// hasCustomSchema is set if a kustomization has the field openapi.
 	hasCustomSchema bool
@@ -63,7 +63,8 @@ type stagedFolder struct {
 	sourceDir, kustomizationPath string
 	// name is the name of the copy, such as k3.
 	name string
-	// namespace is the namespace that the outermost kustomization sets.
+	// namespace is the namespace that this folder's objects get. If several kustomizations on the way to this folder set one, the outermost
+	// wins, as in Kustomize.
 	namespace string
 	parent    *stagedFolder
 }
@@ -131,14 +132,15 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	staged := &stagedFolder{sourceDir: folder, kustomizationPath: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
-	// Stop if this folder is one of its own ancestors, or if the build has too many folders.
+	// Stop if this folder is one of its own ancestors, or if the build has too many folders. The deployed folder has no parent, and needs
+	// neither test.
 	for above := parent; above != nil; above = above.parent {
 		if above.sourceDir == folder || len(s.folders) > maxFolders {
 			s.fail(parent.kustomizationPath, "it includes itself, or more than %d folders", maxFolders)
 			return staged
 		}
 	}
-	k, fileRole := s.readKustomization(staged)
+	k, fileRole := s.readKustomization(staged) // fileRole says whether the files in k.Resources must be valid manifests
 	if parent == nil {
 		mergeAdditions(k, s.Additions) // the settings from Flux or Argo CD
 	}
@@ -179,6 +181,7 @@ func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
 func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
 	hasKustomization := staged.kustomizationPath != staged.sourceDir
 	if !hasKustomization {
+		// s.Resources lists the manifests that Flux or Argo CD deploys from such a folder.
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, foundInFolder
 	}
 	content, _ := s.readFile(staged.kustomizationPath) // kustomizationIn has loaded it

@@ -56,7 +56,8 @@ func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.Gener
 	for i, name := range g.EnvSources { // Kustomize has already added the deprecated field "env" to this list.
 		g.EnvSources[i] = copyData(name)
 	}
-	// Add the generated object to s.inputs, and have Kustomize annotate it with its index there, so that it can be recognized after the build.
+	// After the build, the generated object must be traced back to this record, for example to see lacksData. So add the record to s.inputs,
+	// and have Kustomize annotate the object with the record's index.
 	g.Options = cmp.Or(g.Options, &types.GeneratorOptions{})
 	if g.Options.Annotations == nil {
 		g.Options.Annotations = map[string]string{}
@@ -127,7 +128,8 @@ func isInline(entry string) bool {
 func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
-	// The targets are certainly missing only if some resources were left out, and the build has no object of their kinds.
+	// Assume that the patched objects are missing only if two things hold: some resources were left out, such as those of a chart, and the
+	// build has no object of any patched kind. In every other case, keep the patch.
 	buildHasKind := func(o manifests.Raw) bool { return s.kinds[o.Kind] }
 	if !s.hasMissingResources || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
 		return false
@@ -166,7 +168,8 @@ func (s *stager) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 }
 
 // copyPluginEntry copies one entry of generators or transformers, which holds plugin configurations either inline or in a file. It returns
-// the name of the copy. If the entry has a plugin that cannot be run, it returns that plugin's kind instead.
+// the name of the copy. If the entry has a plugin that is not built in, it returns that plugin's kind instead. For a folder, it fails the
+// build, and returns neither.
 func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refusedKind string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer

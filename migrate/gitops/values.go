@@ -24,6 +24,7 @@ func (f *Files) InlineValues(in *framework.Input) {
 	}
 	for _, o := range in.Objects("Application") {
 		spec, _ := o.Key("spec").Peek().(framework.Map)
+		// Only an Application with several sources can take values from a Git repository, so spec.source needs no work.
 		sources, _ := spec["sources"].([]any)
 		for _, source := range sources {
 			fields, _ := source.(framework.Map)
@@ -63,11 +64,11 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 		}
 	}
 	inlineText := report.CompactJSON(spec[valuesKey]) // the inline values as JSON text, which is "null" if there are none
-	// Argo CD also accepts the inline values as a YAML string.
+	// Argo CD has two fields for inline values: the mapping valuesObject, which is valuesKey here, and the YAML string "values".
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
 	}
-	// Store the result if the inline values were merged, or if there are none. If they are malformed, leave the release as it is.
+	// merge returns false both for malformed inline values and if there are none. In the first case, leave the release as it is.
 	inlineMerged := merge([]byte(inlineText))
 	noInlineValues := inlineText == "null" || inlineText == ""
 	if inlineMerged || noInlineValues {
@@ -76,8 +77,9 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 	}
 }
 
-// valueFile reads a values file that the Argo CD Application in file references as $SOURCE/PATH. It returns nil for other references, which
-// point into the chart.
+// valueFile resolves an entry of valueFiles of the Argo CD Application that is defined in file. The entry must have the form $SOURCE/PATH,
+// where SOURCE names a Git repository among the Application's sources. Any other entry points into the Helm chart, which is not available,
+// and gives nil.
 //
 // PATH is relative to the repository's root, which is unknown here, so each folder above file is tried. For example, "$values/web.yaml" in
 // repo/apps/app.yaml tries repo/apps/web.yaml, repo/web.yaml, and so on.

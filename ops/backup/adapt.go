@@ -16,17 +16,20 @@ import (
 	"headgate/ops/setup"
 )
 
-// hostAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
-// its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
-// share.
+// hostAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host: its
+// name, addresses and interfaces. This host either replaces the old host, or is its partner: another member of the same high-availability
+// group.
+//
+// A host has two names. Its hostname is that of the operating system. Its member name identifies it in the group: that is the value of
+// gossip.host, or the hostname if that key is not set.
 type hostAdapter struct {
 	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
 	config     config.Config // as it is in the archive
 	options    Options
 	interfaces []setup.Interface // of this host, without VIPs
-	hostname   string            // this host's name in the operating system
-	member     string            // this host's name in the group
-	// fromPartner is true if the backup was made on another member of the group, which is still running.
+	hostname   string            // of this host
+	member     string            // the member name of this host
+	// fromPartner is true if this host is a partner of the old host, and false if it replaces the old host.
 	fromPartner bool
 
 	changes []string // the values that were rewritten
@@ -34,30 +37,29 @@ type hostAdapter struct {
 	errs    []error
 }
 
-// newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
+// newAdapter decides this host's member name, and whether it replaces the old host or is its partner.
 func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*hostAdapter, error) {
 	result := &hostAdapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress) // this host has an address of the old one
-	// If no case applies, this host replaces the host of the backup, and keeps its member name.
+	// If no case applies, this host replaces the old host, and takes over its member name.
 	switch {
 	case opts.SameHost: // --same-host
-		if c.Gossip.Host == "" { // Without gossip.host, a member is named after its host.
+		if c.Gossip.Host == "" { // The old host was named after its hostname, and so is this one.
 			result.member = host.Hostname
 		}
 	case opts.Name != "": // --name
 		result.member = opts.Name
 		result.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
-		// Neither flag is given, so the host name becomes the member name. For example, the backup is of the member edge1. A host called edge2 is
-		// then its partner. A host called edge1 replaces it; that can happen here if the old machine had another host name, and was named edge1
-		// only by gossip.host.
+		// No flag is given, and the hostname is new, so it becomes the member name. If the backup is of the member edge1, a host called edge2 is
+		// its partner. A host called edge1 replaces it: the old host had another hostname, and was edge1 only through gossip.host.
 		result.member = host.Hostname
 		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
-		// The host name is that of the backup, but the addresses are not. Hosts that set gossip.host may all have the same host name, such as
-		// localhost, so this may be either the same member or another one.
+		// The hostname is that of the old host, but the addresses are not. Hosts that set gossip.host may all have the same hostname, such as
+		// localhost. So this host may be either a replacement or a partner.
 		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
 			"or else its own name with --name", archive.Member, archive.Member)
 	}
@@ -81,7 +83,7 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
 		}
 	})
-	// If the member name differs from the host name, it must be written into gossip.host. Add that key if the file lacks it.
+	// If the member name differs from the hostname, it must be written into gossip.host. Add that key if the file lacks it.
 	if adapter.config.Gossip.Host == "" && adapter.member != adapter.hostname {
 		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
 		name := mappingValue(gossipSection, "host", yaml.ScalarNode)

@@ -76,8 +76,8 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
 //
-// An entry's Kind says how it is restored. A Folder is created, and the other kinds are restored as follows:
-//   - A File is written with its content.
+// An entry's Kind says how it is restored:
+//   - A File is written with its content, and a Folder is created.
 //   - A SystemFile, such as the bundle of CAs, is written only if the distribution has not provided it.
 //   - A Parent is a folder above other entries, such as /etc. Only its owner and mode are saved.
 //   - A Log is created empty if it is missing.
@@ -140,7 +140,7 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 		return
 	}
 	for _, path := range named.Paths {
-		switch named.Kind {
+		switch named.Kind { // the kind of the configuration key, not that of an entry
 		case config.InputPath:
 			if named.Default { // A default path need not exist, so give no warning.
 				c.addIfExists(path)
@@ -250,8 +250,10 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 }
 
 // open opens a path safely. A backup usually runs as root, so an unprivileged user's symbolic link could make it archive any file, such as
-// /etc/shadow. tree.open therefore refuses such a "foreign" link. However, tools such as git-sync publish manifests through such links. So
-// if the link is outside stateDir, open follows it with the permissions of the link's owner, who could have read the target anyway.
+// /etc/shadow. tree.open therefore refuses such a "foreign" link.
+//
+// However, tools such as git-sync publish manifests through foreign links. So open tries again with the permissions of the link's owner,
+// who could have read the target anyway. A foreign link in stateDir is always refused.
 func (c *collector) open(path string) (*os.File, error) {
 	file, err := c.tree.open(path)
 	link, isForeignLink := errors.AsType[*foreignLinkError](err)

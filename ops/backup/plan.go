@@ -112,7 +112,7 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 	state := stateFolderOf(p.Config)
 	var errs []error
 	for _, e := range entries {
-		// isHostOnly is true for a host's own credentials, which must not become valid on another host.
+		// Some credentials, such as API tokens, belong to one host. A partner's must not become valid here.
 		if p.FromPartner && state.isHostOnly(e.Path) {
 			continue
 		}
@@ -120,7 +120,9 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && mentionsOldAddress(string(e.Content)) {
 			p.addTodo("check %s: it has an address of %s", e.Path, archive.Member)
 		}
-		if state.isAppliedPlugin(e) { // a plugin that `headgate apply` has stored in the state folder
+		// `headgate apply` stores plugins in the state folder, which the daemon's unprivileged user can write. So the code may not be the
+		// administrator's.
+		if state.isAppliedPlugin(e) {
 			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
 		}
 		errs = append(errs, p.planEntry(e))
@@ -128,8 +130,8 @@ func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress
 	return errors.Join(distinctErrors(errs)...)
 }
 
-// distinctErrors drops nil errors, and errors whose cause was reported already, such as an unknown user who owns many files. The cause is
-// the error that an error wraps. An error that wraps none is always kept.
+// distinctErrors drops nil errors, and keeps only the first of several errors that wrap the same cause. For example, an unknown user who
+// owns 100 files is reported once. An error that wraps no other error is always kept.
 func distinctErrors(errs []error) []error {
 	seen := map[string]bool{}
 	return filter(errs, func(err error) bool {
@@ -181,8 +183,8 @@ func (p *Plan) planEntry(e Entry) error {
 	if e.Kind == File || e.Kind == Folder {
 		return p.planUpdate(e, old)
 	}
-	// An existing entry of any other kind stays as it is. These kinds are logs, parent folders such as /etc, and system files. A system file
-	// is one that the Linux distribution may also provide, such as the bundle of CAs.
+	// Three kinds of entries are only created if they are missing, and otherwise stay as they are: logs, parent folders such as /etc, and
+	// system files. A system file is one that the Linux distribution may also provide, such as the bundle of CAs.
 	if e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content) {
 		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
 	}
@@ -217,7 +219,8 @@ func (p *Plan) planUpdate(archived, old Entry) error {
 	switch {
 	case !bytes.Equal(old.Content, e.Content):
 		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
-		// State files may be replaced without asking. So may the configuration file if it still has no settings, as the package installs it.
+		// Replacing a file is a conflict, about which the administrator is asked. There are two exceptions: state files, and a configuration file
+		// that still has no settings, as the package installs it.
 		isPackagedConfig := e.Path == p.configFile && setup.HasNoSettings(old.Content)
 		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
 			p.Conflicts = append(p.Conflicts, e.Path)

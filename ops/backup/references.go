@@ -26,8 +26,9 @@ import (
 // line or an nginx directive. Some paths are not archived, but recorded as requirements, which the administrator must install on a restored
 // host. The parameter neededBy names the setting or file that references a path, for use in messages.
 //
-// c.addIfExists and c.addOrWarn read a file, and store it in c.entries under its path. The functions here take a file's content from there.
-// For example, the caller has added the kubeconfig itself before addKubeconfigFiles looks into it.
+// c.addIfExists and c.addOrWarn read a file, and store it in c.entries under its path. The functions here do not read a file again, but
+// take its content from c.entries. For example, the caller has added the kubeconfig itself before addKubeconfigFiles looks into it. A file
+// that was not added has empty content there.
 
 // addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
 func (c *collector) addCommand(program string, args []string, neededBy string) {
@@ -135,8 +136,9 @@ func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
 	if err != nil {
 		c.warn("%s: %v; the files that it names are not in the backup", settings.CredentialsFile, err)
 	}
-	fileSystemRoot := string(c.tree)
+	fileSystemRoot := string(c.tree) // "/", except in tests
 	for _, v := range variables {
+		// File returns the variable's value if that is the path of an existing file, and otherwise "".
 		if file := v.File(fileSystemRoot); file != "" {
 			c.addIfExists(file)
 		}
@@ -214,8 +216,9 @@ func (c *collector) addWorkingFolder(path, neededBy string) {
 	}
 }
 
-// warnOfVersionsInUse warns if a restored host would behave differently from this host. For example, an edit has broken a plugin, and
-// the daemon keeps running its copy of the last good version. The backup has only the broken file.
+// warnOfVersionsInUse warns about each plugin and directive file whose version on disk is not the one that the host runs. For example, an
+// edit has broken a plugin, and the daemon keeps running its own copy of the last good version. The backup has only the broken file, so a
+// restored host would behave differently.
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
 	inUse := c.directiveFilesInUse(settings)
 	maps.Copy(inUse, c.pluginsInUse(settings))

@@ -30,18 +30,20 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 		file = "no file"
 	}
 	r.ok("the configuration is valid (%s)", file)
-	if _, packaged := r.daemonAccount(); packaged { // Root runs the check, and the services run under the package's accounts.
+	// If root runs the check, its own access to the file says nothing about the accounts under which the packaged services run.
+	if _, packaged := r.daemonAccount(); packaged {
 		r.checkConfigReadable()
 	}
 	switch {
-	case r.daemonStatus != nil:
+	case r.daemonStatus != nil: // A daemon has responded.
 		r.compareWithDaemon(ctx, *r.daemonStatus)
-	case !r.conditions.Has(health.DaemonUnresponsive):
+	case !r.conditions.Has(health.DaemonUnresponsive): // No daemon runs.
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
-	// A daemon runs, but does not respond. `headgate doctor` has already reported that condition as a failure. `headgate check` only
-	// warns about it, so that it does not block the restart that would fix it.
 	case !r.isDoctor:
-		r.addCondition(Warn, r.conditions[0]) // DaemonUnresponsive is the only condition in this case.
+		// A daemon runs, but does not respond, so DaemonUnresponsive is the only entry of r.conditions. `headgate check` only warns about it,
+		// because a failed check would block the restart that fixes it. `headgate doctor` needs no line here: it has already reported the
+		// condition as a failure.
+		r.addCondition(Warn, r.conditions[0])
 	}
 }
 
@@ -101,6 +103,7 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
 	}
+	// Refused lists the administrator's files with nginx directives (in proxy.includeDir) that the daemon has rejected.
 	for _, why := range changed.Refused {
 		r.warn("correct or remove the file, then "+byReload, "nginx directives are refused: %s", admin.OneLine(why))
 	}

@@ -50,7 +50,7 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 		opening := firewall.Opening{
 			From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()],
 		}
-		// If the address is not on one of this host's regular interfaces, assume that it arrives on the interface of the VIPs.
+		// A VIP may currently be on another host, or on the loopback interface. Assume that its traffic arrives on the interface of the VIPs.
 		if opening.Interface == "" || opening.Interface == loopback {
 			opening.Interface = r.Config.VIP.Interface
 		}
@@ -64,10 +64,10 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 	return r.firewallFix(ctx, openings, "TCP "+portList(ports))
 }
 
-// describeHostPorts lists the ports that the gateway hosts use among themselves: for gossip, heartbeats and connection sync.
+// describeHostPorts lists the ports that the edge hosts use among themselves: gossip.listen, vip.listen for heartbeats, and FlowPort.
 func (r *checker) describeHostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
-	// FlowPort is the port for connection sync, over TCP. With BGP, the hosts also use it for a tunnel over UDP.
+	// The hosts copy the state of forwarded connections to each other over FlowPort, by TCP. With BGP, they also use it for a tunnel over UDP.
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
 	} else if port != 0 {
@@ -76,15 +76,15 @@ func (r *checker) describeHostPorts() string {
 	return text + " between the hosts"
 }
 
-// hostOpenings returns the firewall openings that let the gateway hosts reach each other, and caches them. They include this host as a
-// source, so that the same command works on every host.
+// hostOpenings returns the firewall openings that let the edge hosts reach each other, and caches them. They include this host as a source,
+// so that the same command works on every host.
 func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings
 	}
 	r.openings = []firewall.Opening{} // not nil, so that an empty result is cached too
 	var hosts []netip.Addr
-	// If the VIP process is not running, only the configured hosts are known.
+	// Collect the current members, and then the configured hosts. If the VIP process is not running, there are no members.
 	status, _ := gossip.FetchStatus(ctx, vipclient.PathsOf(r.Config).Socket)
 	for _, m := range status.Members {
 		hosts = append(hosts, m.Address.Addr())

@@ -143,8 +143,8 @@ func (r *checker) testWriteAccess(path string) error {
 	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 }
 
-// These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. While the log is
-// compacted, three versions of it exist at the same time: two copies and an old one.
+// These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. The log grows to
+// twice the size of that configuration before it is compacted. The compaction writes a new file next to it, which makes three copies.
 const (
 	logCopies     = 3
 	minFreeSpace  = 16 * config.MiB

@@ -20,7 +20,8 @@ func (r *checker) checkForwarding(ctx context.Context) {
 		return
 	}
 	linesBefore := len(r.lines)
-	// An obstacle is something on this host that disturbs forwarding. SettingObstacles checks the sysctls of connection tracking.
+	// An obstacle is a setting of this host that disturbs forwarding, together with its fix. This process checks the sysctls of connection
+	// tracking itself, and only warns about them. The obstacles that the VIP process reports are failures.
 	for _, o := range nat.SettingObstacles() {
 		r.warn(o.Fix, "%s", o.Message)
 	}
@@ -44,13 +45,14 @@ func (r *checker) checkForwarding(ctx context.Context) {
 			"another program has removed the rules of the services %d times, which resets their counters and session affinity, "+
 				"and lifts their restrictions for a moment", serviceStatus.Flushes)
 	}
-	// Unprotected counts the connections that got this host's own address as their NAT source, and so cannot survive a failover.
+	// Unprotected counts the forwarded connections whose source address was translated to this host's own address instead of a VIP. The pods
+	// reply to this host, so such connections cannot survive a failover.
 	if serviceStatus.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	// Report the health conditions of the services. On a host with virtual IPs, checkVIPs reports them instead. RoutesOnly describes a VIP
-	// process that has no virtual IPs.
+	// Report the health conditions of the services, unless the host has VIPs, in which case checkVIPs reports them. The made-up Status has
+	// RoutesOnly set, so that AllConditions leaves out the conditions about VIPs.
 	if !r.Config.UsesVIPs() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
@@ -67,12 +69,13 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	// r.portTest.Inbound holds the test connections from the other hosts. InKernel selects the ports that the kernel forwards to pods.
-	// unexplained starts with all failed test connections. The loop below removes those that a dropped packet explains.
+	// unexplained starts with the failed test connections from other hosts to the ports that the kernel forwards (InKernel). The loop below
+	// removes those that a dropped packet explains.
 	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
 	dropByDefault := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
-	// Drops has an entry for each IP family in which forwarded packets were dropped. The family is written as 0.0.0.0 or ::.
+	// The VIP process notices when a firewall drops forwarded packets, but not which chain does it. Drops has an entry for each IP family in
+	// which that has happened. The family is written as 0.0.0.0 or ::.
 	for _, drops := range r.portTest.Drops {
 		suspects := chains.Suspects(firewall.Forward, drops.Family) // the chains that may have dropped the packets
 		fix := suspects.AllowForwardingCommand()
@@ -104,6 +107,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	}
 	if len(unexplained) > 0 {
 		fix := "headgate explain tcp://" + unexplained[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
+		// With direct server return, the forwarded packets pass the output chains instead of the forward chains.
 		if droppingChains := chains.DroppingByDefault(firewall.Output); len(droppingChains) > 0 {
 			fix = "if the port has direct return, accept untracked packets in " + shortList(droppingChains) +
 				", where outgoing packets are dropped by default; otherwise " + fix
@@ -120,7 +124,7 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports = slices.DeleteFunc(ports, func(blocked netip.AddrPort) bool {
 		return slices.ContainsFunc(r.portTest.Inbound, func(a vipclient.Attempt) bool {
 			testedLocalProcess := a.Use == vipclient.InProcess && a.Tried()
-			// A blocked port has the address 0.0.0.0 or ::, for its family.
+			// BlockedPorts knows only the port and the IP family, which it writes as the address 0.0.0.0 or ::.
 			sameFamily := anyAddressOf(a.Address.Addr()) == blocked.Addr()
 			return testedLocalProcess && sameFamily && a.Address.Port() == blocked.Port()
 		})

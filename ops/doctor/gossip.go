@@ -20,8 +20,8 @@ import (
 	"headgate/internal/shell"
 )
 
-// peer is another gateway host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes
-// find each other with a gossip protocol that uses a shared secret.
+// peer is another edge host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes find each
+// other with a gossip protocol that uses a shared secret.
 type peer struct {
 	name    string // as written in the configuration
 	address netip.AddrPort
@@ -70,7 +70,8 @@ func (r *checker) checkGossip(ctx context.Context) {
 	r.contactPeers(ctx, peers, secret)
 }
 
-// currentSecret returns the active secret. After a key rotation, it comes from the keyring instead of the configured key file.
+// currentSecret returns the secret in use. The VIP process keeps it in a file of its own, the keyring, which a key rotation updates. The
+// configured key file is read only if there is no keyring yet.
 func (r *checker) currentSecret() (gossip.Secret, error) {
 	secrets, err := r.readKeyring()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -113,7 +114,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		if m.Name != status.Host { // status.Host is the name of this host.
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
-		// A member's Meta lists the features of its release, as words.
+		// A member's Meta lists the features of its release, as words. An empty Meta says nothing about the release.
 		features := strings.Fields(string(m.Meta))
 		if len(m.Meta) > 0 && !slices.Contains(features, gossip.KnowsPolicies) {
 			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
@@ -134,6 +135,7 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 	if err == nil {
 		err = json.Unmarshal(text, &formerMembers)
 	}
+	// Any other error leaves it unknown whether the host has been a member, and counts as a failure.
 	hasNeverSeenAMember := errors.Is(err, fs.ErrNotExist)
 	notListed := err == nil && !slices.Contains(formerMembers, address)
 	if hasNeverSeenAMember || notListed {

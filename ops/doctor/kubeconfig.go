@@ -24,9 +24,12 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	if file == "" {
 		return
 	}
-	// The daemon records the cluster's other API servers in serversFile, so that it can fail over to them.
+	// The kubeconfig names one API server. The daemon records the cluster's other API servers in serversFile, so that it can fail over to
+	// them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
-	if r.endpointsCluster != "" { // the name of an additional cluster that only supplies endpoints
+	// This function also checks the kubeconfigs of additional clusters, which only supply endpoints. endpointsCluster is then the name of such
+	// a cluster, and each has its own file.
+	if r.endpointsCluster != "" {
 		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsCluster)
 	}
 	clientConfig, err := kubewatch.ClientConfig(kubewatch.Config{
@@ -129,7 +132,7 @@ func (r *checker) checkCredentials(clientConfig *rest.Config) {
 		case err != nil:
 			r.fail("write a token to "+clientConfig.BearerTokenFile, "the token file cannot be read: %v", err)
 			return
-		case token.Kind == "": // Kind names a credential that expires.
+		case token.Kind == "": // TokenOf returns the zero value for a token that never expires.
 			r.ok("the token has no expiry date")
 		default:
 			r.reportExpiry(token.Kind, token.Expires, token.Notice) // Notice is how long before the expiry to warn.

@@ -31,15 +31,17 @@ func (r *checker) checkListeners(context.Context) {
 	var free, ours []string
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
-		portOwner := holderOf(address, openSockets, r.isOwnProxy) // the process that has the port; nil if no listed socket has it
+		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if none of openSockets has the port
+		// EACCES only means that this user may not bind a low port, which checkPrivilegedPorts reports. It does not tell whether the port is in
+		// use, so portOwner decides that.
 		switch {
 		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil:
-			// EACCES means that this user may not bind a low port. The port still counts as free, and checkPrivilegedPorts reports the permission.
 			free = append(free, address.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
 			r.reportBindError(address, err)
-		case portOwner == nil: // The port is in use, but its process is unknown.
-			r.reportPortInUse(address, holder{})
+		// In the remaining cases, the port is in use.
+		case portOwner == nil:
+			r.reportPortInUse(address, holder{}) // The zero value stands for an unknown process.
 		case portOwner.ours: // isOwnProxy has recognized the process.
 			ours = append(ours, address.String())
 		default:
@@ -122,8 +124,8 @@ func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	return [4]byte{}
 }
 
-// checkPrivilegedPorts checks that whoever starts nginx may bind its low ports. In external mode, systemd starts nginx, so the
-// caller's own lack of privileges is only a warning.
+// checkPrivilegedPorts checks that this user may bind nginx's low ports, because the daemon passes its privileges on to the nginx that it
+// starts. With proxy.mode external, systemd starts nginx instead, so this user's lack of privileges is only a warning.
 func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	firstUnprivileged := 1024
 	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {

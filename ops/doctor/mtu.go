@@ -32,8 +32,8 @@ const (
 	pingTimeout  = 400 * time.Millisecond
 )
 
-// checkPathMTU checks that packets of gossip.mtu bytes reach every other gateway host without fragmentation. The hosts' gossip and
-// heartbeat packets have that size.
+// checkPathMTU checks that packets of gossip.mtu bytes reach every other edge host without fragmentation. The hosts rely on that setting to
+// limit the size of their gossip packets.
 func (r *checker) checkPathMTU(ctx context.Context) {
 	if !r.Config.UsesVIPs() || len(r.Config.Gossip.Peers) == 0 {
 		return

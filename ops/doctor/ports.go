@@ -15,12 +15,13 @@ import (
 	"headgate/vip/firewall"
 )
 
-// This file evaluates the port test, in which the gateway hosts connect to each other's ports to find firewall problems. An attempt's
-// Use says what the port is for:
-//   - BetweenHosts: traffic between the gateway hosts.
-//   - InProcess: a service that a local process, such as nginx, accepts.
-//   - InKernel: a service that the kernel forwards.
-//   - OwnListener: an HTTP listener on the host's own address instead of a virtual IP (VIP).
+// This file evaluates the port test, in which the edge hosts connect to each other's ports to find firewall problems. An attempt's Use says
+// what the port is for:
+//   - BetweenHosts: traffic between the edge hosts, such as gossip.
+//   - InProcess: a port on a VIP that nginx or the stream process serves.
+//   - InKernel: a port that the kernel forwards to pods.
+//   - OwnListener: a port of nginx on the host's own address. It is tested as a substitute if no VIP can be tested.
+//   - Webhook and RemoteMetrics: the daemon's ports for the admission webhook and for Prometheus.
 //
 // The first argument of r.warn and r.fail is the fix to suggest. The remaining arguments format the finding.
 
@@ -68,8 +69,8 @@ func (all attempts) describeFailure() string {
 		shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
-// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. checkForwarding later reports the results for
-// the services that this host's kernel forwards.
+// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. It leaves out the failures on this host's InKernel
+// ports, which checkForwarding later takes from r.portTest.
 func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
@@ -95,7 +96,8 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	for _, group := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", group[0].From, group[0].Host, shortList(group.addresses()))
 	}
-	// From is empty if no host could be asked to connect. Such attempts are not listed.
+	// List the attempts that a host has skipped. Their Outcome is the reason. An attempt with an empty From was not given to any host, and is
+	// left out.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
 	for _, group := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", group[0].From, shortList(group.addresses()), group[0].Outcome)
@@ -118,8 +120,8 @@ func (r *checker) reportNoPortTest(ctx context.Context) {
 	r.ok(text)
 }
 
-// nothingListens reports whether an attempt on this host was refused because the port has no listener. To the other host, that looks
-// the same as a firewall that rejects it. A local connection tells the two apart.
+// nothingListens reports whether another host's attempt to connect to this host failed because the port has no listener. To the other host,
+// that looks the same as a firewall that rejects it. So this host connects to the port itself: if that is refused too, nothing listens.
 func nothingListens(ctx context.Context, a vipclient.Attempt) bool {
 	return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 }
@@ -128,7 +130,7 @@ func nothingListens(ctx context.Context, a vipclient.Attempt) bool {
 func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	failed := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener)
 	withoutListener := failed.filter(func(a vipclient.Attempt) bool { return nothingListens(ctx, a) })
-	// On the host's own address, a missing HTTP listener is no error, because nginx may listen only on the VIPs.
+	// Report the ports without a listener. OwnListener is left out, because nginx may be meant to listen only on the VIPs.
 	if missing := withoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", missing.describeFailure())
 	}
@@ -144,9 +146,9 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	r.reportHostIPFailures(ctx, withListener)
 }
 
-// reportHostIPFailures covers the HTTP listeners that could not be tested on a VIP, as on a standby host that has none. If port 443 is
-// blocked on the host's own address, it will probably be blocked on a VIP after a failover too. That is only a warning, because the
-// firewall may open the port just for the VIPs.
+// reportHostIPFailures reports the ports of nginx that are blocked on the host's own address, and that could not be tested on a VIP. For
+// example, a standby host has no VIP. If port 443 is blocked on its own address, it will probably be blocked on a VIP after a failover too.
+// That is only a warning, because the firewall may open the port just for the VIPs.
 func (r *checker) reportHostIPFailures(ctx context.Context, all attempts) {
 	failedOnHostIP := all.failedFor(vipclient.OwnListener).filter(func(hostIPAttempt vipclient.Attempt) bool {
 		testedOnVIP := slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
@@ -165,7 +167,7 @@ func (r *checker) reportHostIPFailures(ctx context.Context, all attempts) {
 }
 
 // reportDaemonPorts reports blocked ports of the admission webhook and of metrics.remote. They are only warnings, because a firewall
-// may deliberately allow the API servers or Prometheus, but not the other gateway hosts.
+// may deliberately allow the API servers or Prometheus, but not the other edge hosts.
 func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 	consequences := map[vipclient.Use]string{
 		vipclient.Webhook:       "webhook.listen: unless the firewall admits the API servers, the admission webhook checks nothing",

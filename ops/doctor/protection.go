@@ -51,7 +51,8 @@ func (r *checker) checkProtection(ctx context.Context) {
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
-	// The default source ranges for Ingresses also apply to the TCP and UDP listeners of Gateways, which may be a surprise.
+	// The default source ranges (IP allow-list and deny-list) for Ingresses also apply to the TCP and UDP listeners of Gateways. That may be a
+	// surprise, so mention each such listener. Streams are the TCP and UDP services.
 	hasDefaultSourceRanges := len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0
 	for _, s := range result.Model.Streams {
 		isOnGatewayListener := s.Listener != ""
@@ -64,17 +65,19 @@ func (r *checker) checkProtection(ctx context.Context) {
 	}
 }
 
-// protectionProblems returns the problems that make the gateway reject requests, or that leave an access check unenforced.
+// protectionProblems returns the problems that make headgate reject requests, that leave an access check unenforced, or that leave a
+// Gateway without an address.
 func protectionProblems(result *compose.Result) (found []problem.Problem) {
-	// explained marks the objects with a problem that already says why their requests fail.
+	// explained marks the objects that have a problem which says why their requests fail. The second loop adds no further problem for them.
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
-		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
+		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have. The effect Refused means that the
+		// object's paths fail closed.
 		withoutAddress := p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway"
 		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
 			found = append(found, p)
 		}
-		if p.Effect == problem.Refused || p.Effect == problem.NoBackend { // Refused means that the object's paths fail closed.
+		if p.Effect == problem.Refused || p.Effect == problem.NoBackend { // NoBackend explains a failure too, but has nothing to do with access.
 			explained[problem.Object{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
@@ -138,8 +141,9 @@ func (r *checker) buildFrom(
 	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
-	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. That can take two rounds:
-	// if the first finds an invalid expression, the build falls back to the object's last good version, which has expressions of its own.
+	// The daemon would have nginx validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated with
+	// the result. That can take two rounds. If an expression is invalid, the next build falls back to the object's last good version, whose
+	// own expressions must then be checked too.
 	for range 2 {
 		if len(result.UnvalidatedRegexes) > 0 {
 			builder.StoreRegexVerdicts(admission.GuessRegexes(result.UnvalidatedRegexes))
@@ -171,7 +175,8 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 	running.Go(func() { _ = source.Run(ctx) }) // Run always returns nil
 	var secrets, configMaps []snapshot.Key
 	for {
-		// Want starts watching the objects, and reports whether all of them have been looked up.
+		// Want starts watching the listed objects, and reports whether the API server has answered for all of them. Both lists are empty in the
+		// first round.
 		hasSecrets := source.Want(secrets)                    //nolint:contextcheck // the watches end with source.Run
 		hasConfigMaps := source.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with source.Run
 		s, complete := source.Snapshot()
@@ -188,7 +193,7 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 			return nil, defaults, err
 		}
 		countBefore := len(secrets) + len(configMaps)
-		// Add the objects that this build references. BackendSecrets includes the Secrets for TLS to backends. Stop when nothing is new.
+		// Add the Secrets and ConfigMaps that this build references. Stop when none of them is new.
 		secrets = appendNew(secrets, slices.Concat(result.BackendSecrets, result.CertificateSecrets))
 		configMaps = appendNew(configMaps, result.ConfigMaps)
 		if len(secrets)+len(configMaps) == countBefore {

@@ -68,7 +68,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 		r.ok("nginx accepts the configuration that it would start with")
 		r.checkTestWorker(ctx, nginx)
 	case bindDenied && r.Host.UID != 0:
-		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
+		// This may be harmless, because nginx may be started by another user. checkListeners reports whether the ports need privileges.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
 	case isRefused:
 		r.fail(r.fixForNginxError(refused.Message), "%v", err)
@@ -157,7 +157,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	testConfig.StateDir = dir + "/state"
 	testConfig.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(testConfig)
-	// nginx may run as an unprivileged user, who gets only ProxyDir and Temp. So its PID file and log must go there.
+	// nginx may run as an unprivileged user, who is given only the folders ProxyDir and Temp below. So its PID file and log must go there.
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
@@ -169,10 +169,12 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		}
 		defer stopSharing()
 		processConfig.RunAs = nginxAccount.Credential()
-		// In managed mode, Prepare assumes that nginx starts as root, and creates folders that the unprivileged user cannot enter.
+		// Prepare, below, must set up the folders as for an nginx that never runs as root, which is the mode External. In managed mode, it would
+		// create folders that the unprivileged user cannot enter.
 		testConfig.Proxy.Mode = config.External
 	}
-	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. machine describes them.
+	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. Its result says what nginx.conf must know about
+	// this machine.
 	machine, err := assemble.Prepare(testConfig, paths, nginx, r.Host.Now())
 	if err != nil {
 		return err
@@ -239,7 +241,7 @@ func (r *checker) checkStockService(name string) {
 	if _, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name)); err != nil {
 		return // The service is not enabled.
 	}
-	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
+	// headgate's package installs the drop-in in /usr/lib. A file of the same name in /etc would override it, and so turn it off.
 	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))
 	_, overrideErr := os.Lstat(r.path("/etc" + dropIn))
 	hasDropIn, isOverridden := dropInErr == nil, overrideErr == nil

@@ -38,7 +38,7 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
 	// FreezeReason holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
-	// the host reports worse health to its peers, so that a healthier host takes over the virtual IPs.
+	// the host's health grade is lowered, so that a healthier host takes over the VIPs.
 	if report.FreezeReason != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.FreezeReason)
 	}
@@ -63,7 +63,8 @@ func (r *checker) reportReachability(report reach.Report) {
 		r.warn(detailsCommand, "pods are not reached on %s", joinFirstFew(unreachableNodes))
 	}
 	for _, service := range report.Services {
-		if service.Unreachable && service.Cluster == "" { // checkOtherClusters covers the Services of other clusters
+		// Cluster is set only for the Services of an additional cluster, which checkOtherClusters reports.
+		if service.Unreachable && service.Cluster == "" {
 			unreachableServices = append(unreachableServices, string(service.Upstream))
 		}
 	}
@@ -125,7 +126,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 		r.ok("reach.mode is nodeport: once the daemon runs, headgate reach shows whether the NodePorts answer")
 		return nil
 	}
-	// Run the daemon's route planner to learn which routes it would add. This does not change the host's routes.
+	// Run the daemon's route planner to learn which IP routes it would add. This does not change the host's routing table. The planner needs
+	// the host's interfaces and routes (hostNetwork), the nodes, and the addresses that are forbidden as backends (options).
 	options := routing.BuildOptions(r.Config)
 	hostNetwork, err := hostnet.Read(assemble.ReachOptions(r.Config).VIPs)
 	if err != nil {
@@ -137,13 +139,14 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 	}
 	planner := reach.NewPlanner()
 	planner.Plan(reach.Input{
-		Options: assemble.ReachOptions(r.Config),
-		// Deny lists the addresses that must not be used as backends.
+		Options:  assemble.ReachOptions(r.Config),
 		Deny:     reach.NewDenyList(reach.Config{Deny: options.Deny, Allow: options.Allow, VIPs: options.VIPs}),
 		Snapshot: nodeSnapshot, Host: hostNetwork,
 	})
 	var routedNodes []string
 	for _, p := range pods {
+		// CanRoute is true if the daemon would add a route to the pod. It is false if that is impossible, or if the host has such a route
+		// already.
 		if !planner.CanRoute(p.node, p.address.Addr()) {
 			toTest = append(toTest, p)
 		} else if !slices.Contains(routedNodes, p.node) {

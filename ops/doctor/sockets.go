@@ -154,16 +154,18 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 			h = sock.holders[0]
 		}
 		h.ours = slices.ContainsFunc(sock.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
-		if found == nil || found.ours {
+		if found == nil || found.ours { // Take the first match, and replace it only if it is headgate's own.
 			found = &h
 		}
 	}
 	return found
 }
 
-// addressesConflict reports whether an existing socket on the address have prevents binding to the address want. A socket on :: is assumed
-// to cover IPv4 too, because /proc does not show whether it has the option IPV6_V6ONLY. That assumption is wrong for nginx, which sets the
-// option. The error does no harm, because headgate's own sockets are never reported as conflicts.
+// addressesConflict reports whether an existing socket prevents binding to an address. have is the address of the socket, and want is the
+// address to bind.
+//
+// A socket on :: is assumed to cover IPv4 too, because /proc does not show whether it has the option IPV6_V6ONLY. nginx sets that option,
+// so its socket on [::]:80 wrongly matches 0.0.0.0:80. That does no harm, because headgate's own sockets are never reported as conflicts.
 func addressesConflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -29,7 +29,8 @@ import (
 //   - By BGP: see checkBGPGroup.
 //   - By a hosting provider's routing, which the program in vip.hook sets up: see checkFloatingIP.
 //
-// A VIP group is a set of addresses that move together. A "peer" is another edge host from the setting gossip.members.
+// A VIP group is a set of addresses that move together. Its owner is the edge host that the election has chosen to have them. A peer is
+// another edge host from the setting gossip.members.
 func (r *checker) checkVIPs(ctx context.Context) {
 	if !r.Config.UsesVIPs() {
 		r.ok("no VIP is configured")
@@ -104,7 +105,8 @@ func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
 		r.warn("ip address show "+link.Name, "the addresses of %s are not known: %v", link.Name, err)
 		return
 	}
-	// Ignore subnets that come from another VIP, because they disappear when that VIP moves.
+	// The interface may currently have another VIP that has brought its own subnet. That subnet does not count, because it disappears when the
+	// other VIP moves to another host.
 	vips := map[netip.Addr]bool{}
 	for _, group := range r.Config.VIP.All() {
 		for _, text := range group.Addresses {
@@ -182,11 +184,13 @@ func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 		c.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
 		return
 	}
+	// The assignment says how the hook has fared on the VIP's owner. Its State is "" if the VIP has no owner.
 	assignment, _ := c.status.Assignment(group.Name)
 	if assignment.State == floating.Assigned {
 		c.ok("%s is a floating IP: %s", ip, assignment)
 	} else if assignment.State != "" && assignment.State != floating.Failing {
-		// A missing or failing assignment is left out here, because reportVIPConditions has already covered it.
+		// The hook is still running, or the owner has no hook or does not respond. A failing hook needs no line here, because reportVIPConditions
+		// has already reported it.
 		c.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
@@ -245,8 +249,8 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 	return until, false
 }
 
-// checkHolder finds the holder of a VIP, the machine that really has it on an interface. It compares the holder with the owner, the host
-// that should have the VIP.
+// checkHolder finds the machine that really has a VIP on an interface, and checks that this is the VIP's owner. A VIP that is only kept
+// here for open connections does not count, so its holder is looked for on the network.
 func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
 	until, isKept := c.keptForOpenConnections(ip)
@@ -301,7 +305,8 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
-		// The VIP process has lost contact with some edge hosts, but remembers that this MAC address belongs to one.
+		// The VIP has no known owner. The responder may be an edge host that has dropped out of the group, for example because it has the wrong
+		// key. EdgeHostAt recognizes such a host by its rejected heartbeats, and MissesHosts confirms that the group is incomplete.
 		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
 			c.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
 			return

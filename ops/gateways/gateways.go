@@ -110,8 +110,8 @@ type Query struct {
 	Routes int    `query:"routes" doc:"Most routes to list for each Gateway; all by default."`
 }
 
-// summarizeConditions derives an object's state from its conditions. The state is NotServing if the condition requiredType is not
-// true, and Degraded if another condition reports a fault.
+// summarizeConditions derives an object's state from its conditions, and keeps those that are not healthy. The state is NotServing if the
+// condition of the type requiredType, such as Programmed, is False or Unknown. It is Degraded if another condition reports a fault.
 func summarizeConditions(conditions []metav1.Condition, requiredType string) Verdict {
 	v := Verdict{State: Serving}
 	for _, c := range conditions {
@@ -196,7 +196,8 @@ func Of(result *compose.Result, q Query) List {
 
 // finishGateway adjusts a Gateway's state to that of its listeners, and sorts and truncates its routes. A maxRoutes of 0 keeps all routes.
 func finishGateway(g *Gateway, maxRoutes int) {
-	// A Gateway that cannot get a new address is not programmed, but its listeners may still serve on the previous address.
+	// The condition Programmed is false if a Gateway cannot get a new address, which makes it NotServing. But its listeners may still serve on
+	// the previous address.
 	anyListenerServes := slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing })
 	if g.State == NotServing && anyListenerServes {
 		g.State = Degraded
@@ -276,7 +277,8 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 		}
 	}
 	problems := assemble.ProblemsOf(builder.problems, kind, s.Namespace, s.Name)
-	// The conditions already show errors in parentRefs. Find the first other error, which they may not show.
+	// A route can have an error that its conditions do not show, for example that an older route gets all its connections. Find the first
+	// error that may be of this sort. Errors in parentRefs are not, because the conditions always show them.
 	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool {
 		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
 	})

@@ -37,7 +37,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 	f := s.Filter
 	f.Origins = s.Origins.Entries
-	// Skipped is the warning about invalid entries, so an empty list without it means that the annotation is not set.
+	// The list of origins can be empty for two reasons: the annotation is not set, or all its entries were invalid. Only in the second case
+	// does Skipped hold a warning.
 	unset := len(f.Origins) == 0 && s.Origins.Skipped == ""
 	if unset || slices.Contains(f.Origins, "*") {
 		f.Origins = []string{"*"}
@@ -77,8 +78,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 }
 
 // declareAnnotations lists the CORS annotations. Doc, Values, Default and Example are documentation, and Risk is the level as in
-// ingress-nginx's annotations-risk-level. annotations.Family, at the end, ties them together: each Ingress gets one copy of the default
-// settings, and each Parse function writes into that copy.
+// ingress-nginx's annotations-risk-level. Each Ingress gets its own copy of the default settings, and the Parse function of each annotation
+// writes into that copy.
 func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",
@@ -111,6 +112,7 @@ func declareAnnotations() []annotations.Annotation {
 		Values: annotations.NumberValues(0, math.MaxInt32), Default: strconv.Itoa(defaultMaxAge), Example: "600", Risk: annotations.Low,
 		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
 	}}
+	// These two rules apply to the cors-… annotations above. enable-cors is appended afterwards, because it always has an effect.
 	for i := range list {
 		list[i].DefaultIfInvalid = true // an invalid value means the default and a warning
 		list[i].NoEffectReason = annotations.NoEffectIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })

@@ -66,26 +66,30 @@ func (Filter) Kind() string { return "proxy" }
 // Describe returns nothing, because the settings are shown as part of the route.
 func (Filter) Describe() filter.Settings { return nil }
 
-// Fit applies the policy's settings to a route through env.SetProxySettings. It leaves out the settings that the Ingress or route object
-// sets itself. It is called for each route that uses the policy.
+// Fit applies the policy's settings to a route. It is called for each route that uses the policy, after the route has got the settings of
+// its own Ingress or Gateway API rule. env.SetProxySettings overwrites those, but skips every field that is zero or nil. So clearing a
+// field of p keeps the route's own value.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
-	isIngress := !env.Claim.DependsOnOtherObjects // Claim is the object that defines the route. Only Gateway API objects have this flag.
+	// env.Claim is the object that defines the route. DependsOnOtherObjects is set only for Gateway API objects, which depend on a Gateway.
+	isIngress := !env.Claim.DependsOnOtherObjects
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
 		env.SetProxySettings(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
-			// Gateway API routes turn request buffering off wherever they can. This route has not, because a retry or a filter needs the
-			// whole body, or because its protocol has no such setting. The policy must not change that.
+			// A Gateway API route has request buffering turned off by default. If it is still on, either a retry or a filter needs the whole body,
+			// or the protocol is gRPC, which ignores the setting. In both cases, the policy must not change it.
 			p.RequestBuffering = nil
 		}
 		env.SetProxySettings(&p)
-		// The proxy normally extends the idle timeout of a Gateway API route for streamed responses. An explicit timeout turns that off.
+		// The proxy normally extends the idle timeout of a Gateway API route to an hour for a streamed response. FixedTimeout turns that off if
+		// the policy sets idleTimeout.
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}
-	// If the user has asked for buffering, a body that does not fit on the disk is rejected instead of streamed.
+	// The proxy normally streams a body that does not fit on the disk. If the policy asks for buffering and the route does buffer, MustBuffer
+	// makes the proxy reject such a body instead.
 	wantsBuffering := f.Settings.RequestBuffering != nil && *f.Settings.RequestBuffering
 	if wantsBuffering && !env.Route.Profile.StreamsRequestBody() {
 		env.Route.MustBuffer = true
@@ -99,8 +103,8 @@ func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim
 	policy.Send = cmp.Or(annotated.Send, policy.Send)
 	policy.Read = cmp.Or(annotated.Read, policy.Read)
 	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
-	// OwnBuffering and OwnBuffers, from recordExplicitAnnotations, say that the Ingress has annotations for these settings. Clear the policy's
-	// value then, because a zero field in the result leaves the route's value as it is.
+	// For the buffers, annotated may also hold the administrator's ingressDefaults, which must not override the policy. So ask OwnBuffering
+	// and OwnBuffers whether the Ingress itself has the annotations. If so, clear the policy's value, and the route keeps the annotation's.
 	if ingress.OwnBuffering {
 		policy.RequestBuffering = nil
 	}

@@ -70,8 +70,9 @@ func New(c Config) *Client {
 					defer cancel()
 					return dialWithDropDetection(ctx, c.Socket) // recognizes a worker that has no free connection
 				},
-				// nginx closes the connection after each response. So a pool would hold only the unused connections of cancelled requests, and
-				// such a connection would keep an old worker from exiting.
+				// nginx closes the connection after each response, so a pool gains nothing. It would also do harm: if a request is cancelled while it
+				// connects, net/http would keep the unused connection in the pool. After a reload, that open connection would keep an old worker from
+				// exiting.
 				DisableKeepAlives:  true,
 				DisableCompression: true,
 			},
@@ -88,7 +89,8 @@ func randomName() string {
 // Pusher is the name under which this client pushes.
 func (c *Client) Pusher() string { return c.pusher }
 
-// Close aborts the connection attempts of cancelled requests. The client stays usable.
+// Close aborts the connection attempts that net/http still continues for cancelled requests. CloseIdleConnections does that as a side
+// effect. The client stays usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 type controlResponse struct {

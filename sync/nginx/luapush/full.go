@@ -40,7 +40,8 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 		switch {
 		case err == nil:
 			return resp, nil
-		case attempt > dropsUntilFull && ctx.Err() != nil: // the timeout has interrupted a retry, but the real cause is known
+		case attempt > dropsUntilFull && ctx.Err() != nil:
+			// The timeout has interrupted this attempt. The earlier attempts were all dropped, so report the full proxy as the cause.
 			return fullError()
 		case !dropped.Load(): // some other error
 			return resp, err
@@ -48,8 +49,8 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 			continue
 		case c.failFastWhenFull:
 			return fullError()
-			// Otherwise the proxy is full, and the call waits for a free connection.
 		}
+		// The proxy is full. Wait a moment for a free connection.
 		select {
 		case <-ctx.Done():
 			return fullError()
@@ -67,8 +68,13 @@ func dialWithDropDetection(ctx context.Context, path string) (net.Conn, error) {
 	return conn, err
 }
 
-// dropDetectingConn notices when the other end of a unix socket closes it without reading the request. A worker that crashes while it
-// handles a request looks different: it has read everything, so the connection ends with a plain EOF.
+// dropDetectingConn notices when the other end of a Unix socket closes it without reading the request. The kernel shows that in one of
+// three ways:
+//   - Read returns ECONNRESET if the request was still unread in the socket's buffer.
+//   - Write returns EPIPE if the socket was closed first.
+//   - Read returns EOF before any byte of the request was written.
+//
+// A worker that crashes while it handles a request looks different: it has read everything, so Read returns EOF after the write.
 type dropDetectingConn struct {
 	net.Conn
 	dropped     *atomic.Bool

@@ -22,7 +22,7 @@ func diff(base, text string) string {
 	from, to := fold(base), fold(text) // the lines of each file, with repeated upstream blocks shortened
 	blocks := enclosingBlocks(from)
 	var out strings.Builder
-	next := 0                         // the index in from of the first line that applyDiff has not consumed when it reaches the next hunk
+	next := 0                         // the index in from at which applyDiff will stand when it reads the next line of the diff
 	const ignoreFrequentLines = false // difflib's "autojunk" heuristic
 	matcher := difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), ignoreFrequentLines, nil)
 	// Each operation turns the lines from[op.I1:op.I2] into the lines to[op.J1:op.J2].
@@ -35,7 +35,8 @@ func diff(base, text string) string {
 			anchors := append(slices.Clone(blocks[before]), before) // line indexes, from the outermost block to the line before the change
 			for _, anchor := range anchors {
 				// For each anchor line, applyDiff skips to the next line of base with that text. So write the anchor once for every line with the same
-				// text on the way. To reach the second "server {", for example, the anchor must appear twice.
+				// text on the way. To reach the second "server {", for example, the anchor must appear twice. An anchor that an earlier hunk has
+				// already passed is not written.
 				for ; next <= anchor; next++ {
 					if from[next] == from[anchor] {
 						out.WriteString(" " + from[anchor])
@@ -93,7 +94,8 @@ func enclosingBlocks(lines []string) [][]int {
 	return blocks
 }
 
-// withBlockContext prefixes each line with its enclosing blocks, so that equal lines in different locations do not match.
+// withBlockContext prefixes each line with the lines that open its enclosing blocks. difflib then does not pair two equal lines that are in
+// different blocks, such as the "}" of two different servers.
 func withBlockContext(lines []string) []string {
 	keys := slices.Clone(lines)
 	for i, blocks := range enclosingBlocks(lines) {

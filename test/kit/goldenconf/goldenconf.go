@@ -1,14 +1,17 @@
 // Package goldenconf stores the expected nginx.conf of many test cases compactly. The base case is a complete nginx.conf,
 // and every other case is a file <name>.diff with its differences from the base.
 //
-// A diff has no line numbers, so it stays the same when nginx.conf changes elsewhere. Its lines begin with:
+// A diff has no line numbers, so it stays the same when nginx.conf changes elsewhere. Instead, each hunk finds its place by anchor lines:
+// the lines that open the enclosing blocks, and the line before the change. For example, this hunk replaces the line after "listen 80;" in
+// the first server block:
 //
-//	"@@"  a new hunk
-//	" "   skip to the next line with this text; a hunk names its enclosing blocks and the line before it
-//	"-"   remove this line
-//	"+"   add this line
+//	@@
+//	 server {
+//	     listen 80;
+//	-    gzip off;
+//	+    gzip on;
 //
-// In a diff, an upstream block with the same body as the previous one is folded into one line.
+// To keep a diff short, an upstream block with the same body as the previous one is written as "upstream b { as above }".
 //
 // Each nginx.conf contains a "generation", which is a hash of its whole text. It would differ in every case, so it is compared only in the
 // base case.
