@@ -117,15 +117,16 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 // accept implements `headgate accept`, with which an administrator confirms a suspicious change. It performs only the first action
 // that applies, so that one command never confirms two things:
 //   - Apply a mass deletion of objects that the loss guard is holding back. The guard delays such deletions, which may be accidental.
-//   - Release quarantined endpoints.
+//   - Release quarantined endpoints, which get no requests because their pod IPs may have been reused.
 //   - Dismiss the warning about a mass deletion that has already been applied.
-//   - Accept this host's view of the cluster for the whole group of hosts.
+//   - Confirm that this host is meant to read another cluster than the other hosts of its group, or to lack most of their routes.
 func (srv *apiServer) accept() (result admin.Acceptance, err error) {
-	// syncer.acceptLosses makes the loss guard apply the deletions. Since is the time from which they were held back, or zero if there were
-	// none.
+	// Two methods are called acceptLosses. The syncer's method makes the loss guard apply the deletions. The method of symptoms only dismisses
+	// the warning about lost routes, and reports whether there was such a warning.
 	report := srv.syncer.acceptLosses()
+	// Since is the time from which the deletions were held back, or zero if there were none.
 	if !report.Since.IsZero() {
-		// The routes will disappear in a moment. symptoms.acceptLosses suppresses the warning about a loss for the grace period.
+		// The routes will disappear in a moment, so also suppress the warning during the grace period.
 		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(report)}, nil
 	}
@@ -134,7 +135,7 @@ func (srv *apiServer) accept() (result admin.Acceptance, err error) {
 		return result, nil
 	}
 	result.Dismissed = srv.reporter.symptoms.acceptLosses(0) // no grace period, because no further deletions are expected
-	// The monitor compares this host's view of the cluster with the views of the other hosts.
+	// The monitor compares this host's cluster and routes with those of the other hosts.
 	if monitor := srv.components.servedState; monitor != nil && !result.Dismissed {
 		result.Group, err = monitor.Accept()
 	}

@@ -28,7 +28,7 @@ type components struct {
 
 	acme         *acme.Manager        // nil while ACME is off
 	clusters     *clusters.Manager    // nil in a private gateway
-	home         *home.Coordinator    // tracks the primary cluster; nil if objects come from files
+	home         *home.Coordinator    // tracks the home, the cluster that defines the routes; nil if objects come from files
 	servedState  *servedstate.Monitor // compares this host with the others; nil in a private gateway
 	quarantine   *quarantine.Guard    // keeps requests away from pod addresses that may have been reused
 	groupTraffic *traffic.Group       // the traffic statistics of all hosts
@@ -43,7 +43,8 @@ type components struct {
 //
 // The syncer (the reconcile loop) depends on the features, so it is created later. A feature must not call getSyncer before it is started.
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
-	// homeDependencies, servedStateAccess and quarantineAccess collect the parts of the daemon that a feature needs besides host.
+	// host gives each feature its usual access to the daemon. Three features need more, and get it from homeDependencies, servedStateAccess
+	// and quarantineAccess.
 	clustersComponent, clusterManager := clusters.Component(host)
 	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
@@ -74,7 +75,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 		servedState:  stateMonitor,
 		quarantine:   quarantineGuard,
 		groupTraffic: groupTraffic,
-		servesACME:   acmeComponent.Layer != nil, // A Layer is how a feature adds objects.
+		servesACME:   acmeComponent.Layer != nil, // The feature has a Layer exactly if it adds objects, here the certificates, to snapshots.
 	}
 }
 

@@ -81,8 +81,9 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
 // It returns the snapshot to build from.
 //
-// Each hook belongs to one configuration, active, and always compares the ConfigMap with that one. When the hook finds a change, it calls
-// sy.configure, which gives the loop the new configuration together with a new hook.
+// The hook always compares the ConfigMap with active, the configuration for which the hook was made. When it finds a change, it calls
+// sy.configure, which gives the loop a new configuration and a new hook. The rest of the daemon reads the configuration from sy.env.active,
+// so the hook also stores it there.
 func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
@@ -92,14 +93,15 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		// inputs is the part of the snapshot that holds the relevant ConfigMaps.
 		inputs, configMapsToWatch := configmap.Inputs(sy.env.config, s)
 		if last.hasSameInputs(inputs) {
-			// active may not be the published configuration at this point: if nginx fails to reload with a newer one, the loop goes back to this
-			// hook. So publish active again for the rest of the daemon.
+			// sy.env.active normally holds active already. But the hook of a newer configuration, from `headgate reload`, may have overwritten it.
+			// If nginx then rejects that configuration, the loop returns to this hook, and sy.env.active must be set back.
 			sy.env.active.Store(active)
-			// If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good version into the snapshot.
+			// Kept holds the last good values. If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good
+			// version into the snapshot.
 			return last.Kept.ReplaceUnreadablePorts(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)
-		// Unknown is the reason why a ConfigMap has never been read, so that there are no earlier values to fall back to.
+		// Unknown is set if a ConfigMap cannot be read, and there are no earlier values to fall back to. It holds the reason.
 		if result.Unknown != "" {
 			return nil, fmt.Errorf("nothing is applied until ConfigMap %s has been read, because it may restrict access: %s",
 				result.UnknownConfigMap, result.Unknown)
@@ -178,7 +180,8 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 // verifyPatterns has the running nginx compile the regular expressions in c, and returns the first error.
 func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.Config) error {
 	var regexes []string
-	// Check the snippets only if they come from the ConfigMap. file is the configuration from headgate.yaml alone.
+	// Snippets are nginx directives. file is the configuration from headgate.yaml alone, so snippets that differ from its snippets come from
+	// the ConfigMap. Check only those.
 	if s := c.GlobalSnippets; s != file.GlobalSnippets {
 		regexes = snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}.Patterns()
 	}

@@ -43,7 +43,8 @@ type dataPlane struct {
 
 	// listeners are the listeners of the newest build. Only the reconcile loop uses this field.
 	listeners []model.Listener
-	// listenersChangedAt is when they last changed, and listenersChanged (capacity 1) signals each change.
+	// listenersChangedAt is when they last changed, and listenersChanged (capacity 1) signals each change. The health report for the VIP
+	// process reads both, because this host should take no VIP from an equally healthy host while its new ports may still be closed.
 	listenersChangedAt atomic.Pointer[time.Time]
 	listenersChanged   chan struct{}
 }

@@ -33,7 +33,7 @@ const (
 
 // grading holds the channels through which awaitGrade communicates with the rest of the daemon.
 type grading struct {
-	faulty  chan struct{} // tells closeIdleConnectionsAfterHandover that this host has a fault; capacity 1
+	faulty  chan struct{} // signals a fault of this host, so that its idle connections are closed once its VIPs have moved; capacity 1
 	stopped chan struct{} // closed when the admin socket stops
 }
 
@@ -107,22 +107,23 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		assessmentIsDue := time.Since(nextAssessment) >= 0
 		if sample != lastSample || assessmentIsDue {
 			lastSample = sample
-			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval) // The margin allows for a slightly early tick.
+			// Subtract a small margin, or a tick that comes slightly early would put off the assessment until the following tick.
+			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval)
 			s := rp.statusWithoutCertificates(loop)
 			if s.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
 			// A host that is Preparing keeps its VIPs, but takes none from an equally healthy host.
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.MissingFilesUnknown}
-			// The host does not know yet whether it lacks files, such as plugins, that other hosts have. A daemon that has just started
-			// will probably find out soon, so assess again at the next tick.
+			// MissingFilesUnknown means that the host does not know yet whether it lacks files, such as plugins, that other hosts have. A daemon
+			// that has just started will probably find out soon, so assess again at the next tick.
 			if s.Group.MissingFilesUnknown && time.Since(s.Started) < time.Minute {
 				nextAssessment = time.Time{}
 			}
 		}
-		// report.Serves is the summary of the served objects. In a busy cluster, it changes constantly. So if nothing else has changed, report it
-		// only after one wait, or the two processes would spin. To find out whether anything else has changed, compare with the caller's own
-		// summary in place first.
+		// report.Serves is the summary of the served objects, which changes constantly in a busy cluster. If every new summary ended the long
+		// poll at once, the daemon and the VIP process would spin. So in the first round, a new summary alone does not count: the report keeps
+		// the caller's summary, unless something else has changed too.
 		report.Serves = known.Serves
 		changedBesidesSummary := !report.Equal(known)
 		if waited || changedBesidesSummary {
@@ -132,6 +133,8 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 			return report
 		}
 		interval := sampleInterval
+		// Sample faster while the host is about to become ready. If its source fails, the start can take arbitrarily long, so keep the normal
+		// interval then.
 		readySoon := lastSample.starting || lastSample.openingPorts
 		if readySoon && !lastSample.sourceFails {
 			interval = fastSampleInterval

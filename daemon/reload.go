@@ -65,7 +65,8 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	current := rl.env.active.Load()
 	// Compare with the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
 	for _, key := range current.configMap.fileConfig.Changes(next) {
-		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
+		// A new kubeconfig normally needs a restart. With a list of clusters, a reload is enough: loadNext has checked that the kubeconfig names
+		// the current home, the cluster that defines the routes.
 		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
 			key.Change = config.ByReload
 		}
@@ -104,7 +105,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
-	// before is the old effective configuration, and active is the new one.
+	// next has only the settings of headgate.yaml. before and active are the old and the new effective configuration.
 	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
 		return configAfterReload(file, next) // takes from next only the keys that a reload can change
 	})
@@ -114,7 +115,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	case err != nil:
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
-		// Mark the file as invalid only if it can be the cause: the reload was not cancelled, and the file has changes.
+		// Mark headgate.yaml as invalid only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
+		// for example because only a file with custom nginx directives was edited.
 		changedKeys := rl.env.active.Load().configMap.fileConfig.Changes(next)
 		if ctx.Err() == nil && len(changedKeys) > 0 {
 			rl.recordValidation(err)
@@ -139,6 +141,7 @@ func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *active
 		// The process has had nothing to serve, so the first address pool simply makes it reinitialize itself, without a restart.
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
+	// reloadBGP tells the VIP process to reread its BGP settings, and reports whether the process has kept the old ones.
 	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
 	if bgpNeedsRestart && hadVIPs {
 		markBGPKeysForRestart(report)
@@ -164,8 +167,8 @@ func (rl *reloader) reconfigureLoop(
 		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		// Publish active only if before is still the published configuration. During Reconfigure, the loop may have read the ConfigMap again, and
-		// published a version that is newer than active. That version must stay.
+		// Store active only if env.active still holds before. Reconfigure also runs a pass of the loop. That pass may have read the ConfigMap
+		// again, and stored a configuration that is newer than active, which must not be overwritten.
 		rl.env.active.CompareAndSwap(before, active)
 	}
 	return before, active, err

@@ -50,9 +50,9 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 		d.reloader.saveAcceptedConfig(c)
 	}
 	d.reloader.passwords.Store(hashBGPPasswordFiles(c)) // lets a reload notice a changed BGP password
-	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If so, the separate process that
-	// manages the virtual IPs (VIPs) must reinitialize itself. The last argument lists the changed settings that wait for a restart of that
-	// process, and there are none at this point.
+	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If the VIP process was started
+	// without any addresses, it must then reinitialize itself. The last argument is only needed in a reload, where it lists the changed
+	// settings that wait for a restart of that process.
 	enablePoolsInVIPProcess(ctx, c, nil)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -114,11 +114,15 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 
 // run starts all parts, and blocks until they have stopped. They stop in five stages, each after the previous stage has finished:
 //
-//  1. The reconcile loop, so that nginx gets no more changes. systemd is told that the daemon is stopping.
-//  2. The status writer. It may remove the addresses from the Ingresses, so it still needs the cluster connection.
-//  3. The loop's inputs and storage: the source of the Kubernetes objects, the loss guard, DNS, health checks, the state log (the
-//     copy on disk of what was pushed to nginx), and the store for the last good versions of objects.
-//  4. The supervision of nginx. nginx itself keeps serving, unless it is configured to stop with the daemon.
+//  1. The reconcile loop, so that nginx gets no more changes, and the background tasks that monitor the host. systemd is told that
+//     the daemon is stopping.
+//  2. The export of traces, and the status writer. The writer may remove the addresses from the Ingresses, so it still needs the
+//     cluster connection.
+//  3. The loop's inputs and storage: the source of the Kubernetes objects, the loss guard, DNS, identity providers, health checks,
+//     pod reachability, the client for the kernel's forwarding, the state log (the copy on disk of what was pushed to nginx), and the
+//     store for the last good versions of objects.
+//  4. The supervision of nginx and of the stream process (runRelay). nginx itself keeps serving, unless it is configured to stop with
+//     the daemon.
 //  5. The admin socket and the dashboard, so that an administrator can inspect a shutdown that hangs.
 //
 // An error in one of these parts stops all of them in the same order. Optional components choose their stage, and never stop the daemon.

@@ -35,7 +35,7 @@ const (
 type reporter struct {
 	env        *environment // the configuration and the file paths
 	inputs     *buildInputs // the source of Kubernetes objects, and the checks of the backends
-	plane      *dataPlane   // nginx, kernel forwarding, and the stream process (relay), which proxies TCP and UDP
+	plane      *dataPlane   // nginx, the kernel's forwarding, and the stream process, which the code calls "relay"
 	telemetry  *telemetry
 	components *components
 	syncer     *syncer   // runs the reconcile loop, which applies the objects to the data plane
@@ -85,6 +85,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Conditions = rp.observeSymptoms() // failing routes, sudden losses of routes, and slow builds
 	// Each component adds its own fields to the status.
 	rp.components.all.Status(&base)
+	// Add a problem for each Service whose status another controller keeps overwriting. The function is nil if no status is written.
 	if rp.inputs.source.statusConflicts != nil {
 		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.statusConflicts())
 	}
@@ -92,9 +93,10 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 		Loop: loopStatus, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
 		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.lossGuard.Condition(),
 	}
+	// The workers of a dead nginx master keep serving, and keep reporting its PID. So check separately whether the master still runs.
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loopStatus.Proxy.MasterPID)
-	// The state log is the file that stores the routes. If the cluster cannot be read after a start, nginx serves the routes from that
-	// file (the last known good state). No build exists then, so the status has to describe the stored routes.
+	// If the cluster cannot be read after a start, nginx serves the last known good state from the state log, the file that stores the routes.
+	// No build exists then, so count the routes in that file instead. Equal revisions show that the file has what nginx serves.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.StoredState = rp.plane.storedState()
 	}
@@ -203,8 +205,8 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	// daemonOnly has the grade that the daemon computes, and s has the grade that the VIP process reports. ctx may have ended by now, but the
-	// other processes must be queried anyway.
+	// Find out whether the VIP process has learned of the daemon's latest grade. daemonOnly has the grade that the daemon computes, and s has
+	// the grade that the VIP process reports. ctx may have ended by now, but the other processes must be queried anyway.
 	daemonOnly := rp.statusAt(loopStatus)
 	s := rp.withOtherProcesses(context.WithoutCancel(ctx), daemonOnly)
 	vipProcessIsBehind := daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale

@@ -33,7 +33,7 @@ import (
 type syncer struct {
 	env        *environment      // the configuration, and facts about this host
 	inputs     *buildInputs      // the source of Kubernetes objects, and this host's checks of the backends
-	plane      *dataPlane        // access to nginx, the TCP relay and the kernel's forwarding
+	plane      *dataPlane        // access to nginx, the stream process (plane.relay) and the kernel's forwarding
 	translator *configTranslator // combines headgate.yaml, the ingress-nginx ConfigMap and custom nginx directives
 	components *components       // optional features, such as ACME
 
@@ -48,7 +48,7 @@ type syncer struct {
 	// outline holds a function that returns a summary of the routes that were restored from disk. The summary is computed on the first call,
 	// and stands in for the build result after a start. outline is set to nil once the first build has been applied.
 	outline atomic.Pointer[func() *compose.Result]
-	// loaded (capacity 1) signals that a complete state is served.
+	// loaded (capacity 1) is signalled after each successful pass. tuneGC waits for the first signal, which ends the initial load.
 	loaded chan struct{}
 }
 
@@ -109,7 +109,8 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	sy.loop = reconcile.New(c)
 }
 
-// configure sets up the loop's settings c for the configuration active, whose routes builder makes.
+// configure puts the configuration active into the loop's settings c, and makes builder the loop's builder. It runs at the start, and again
+// whenever the configuration changes. builder must have been created with active.options.
 func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *loopBuilder) {
 	c.Builder = builder
 	c.Layout = active.layout
@@ -127,7 +128,8 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 		// routes from disk.
 		c.Listeners = nil
 	}
-	// After the first successful pass, nginx has run with the custom directives, so save them as the last good versions.
+	// active.included holds the administrator's files with custom nginx directives. After the first successful pass, nginx has run with them,
+	// so save them as the last good versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
 	c.OnApplied = func(pass reconcile.Pass) {
 		saveIncluded()
@@ -137,7 +139,7 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 
 // afterPass runs after each successful pass of the loop. It saves the state, and notifies the components and the status writer.
 func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
-	sy.inputs.reachability.MarkApplied()
+	sy.inputs.reachability.MarkApplied() // nginx has the new endpoints, so connections to unreachable pod networks may be aborted
 	wakeup.Send(sy.loaded)
 	sy.problems.Observe(pass.Result.Problems)
 	lastGood := builder.PersistentState()
@@ -149,11 +151,13 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 		Classless: lastGood.Classless,
 	})
 
-	// Only one host of the group writes the status of the Gateways. It asks the others what they serve, so record this host's response.
+	// Only one host of the group writes the status of the Gateways. It first asks the other hosts which Gateways and addresses they serve.
+	// Record what this host will respond.
 	gateways := gatewayapi.StatusesOf(pass.Result.Report)
 	sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
 
-	// Write no status or Events for the objects that another controller still owns.
+	// During a migration, headgate serves some objects that another controller still owns ("shadowed" objects). Write no status or Events for
+	// them.
 	ingresses, problems := withoutShadowed(pass.Result)
 	sy.inputs.source.afterReconcile(kubestatus.Desired{
 		Snapshot:              pass.Objects,
@@ -208,7 +212,7 @@ func (sy *syncer) apiServers() []netip.Addr {
 }
 
 // acceptLosses applies the mass deletions that the loss guards of all clusters are holding back.
-// If several guards hold something back, it returns the report for the primary cluster.
+// If several guards hold something back, it prefers the report for the home, the cluster that defines the routes.
 func (sy *syncer) acceptLosses() lossguard.Report {
 	report := sy.inputs.lossGuard.Accept()
 	if manager := sy.components.clusters; manager != nil {

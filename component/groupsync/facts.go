@@ -109,7 +109,8 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 // settings are left out, because they come from each host's own configuration.
 func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
 	objects := pushed.Objects()
-	// Each host fetches the keys of identity providers at another time. These hashes leave that difference out.
+	// Each host fetches the keys of identity providers at a different time, so the objects that contain or reference these keys can differ.
+	// hashes.hashOf returns a hash that does not depend on the fetched keys.
 	hashes := newCommonHashes(objects, providers)
 	var shared []string
 	for _, o := range objects {
@@ -120,7 +121,7 @@ func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(na
 			if !yield(strings.TrimSpace(kind+" "+name), hashes.hashOf(o)) {
 				return false
 			}
-		case name != "global" && !strings.HasPrefix(name, "port"): // a value that routes share
+		case name != "global" && !strings.HasPrefix(name, "port"): // a value that routes share; skips "global", "ports" and "port/ADDRESS"
 			shared = append(shared, hashes.hashOf(o))
 		}
 	}

@@ -22,8 +22,8 @@ import (
 // addFinding takes the level, a subject, a message, and optionally shell commands that resolve the finding. setKey takes a key of
 // headgate.yaml, an explanation for the user, and the values.
 type groupMigration struct {
-	// The embedded migration holds the merged configuration and the group's report. Its controller is the "primary" one, whose ConfigMap
-	// supplies the settings that nginx has only once.
+	// The embedded migration holds the merged headgate.yaml and the group's report. Some settings of nginx cannot differ between classes. They
+	// come from the ConfigMap of one controller, the "primary" one, which is the controller of the embedded migration.
 	*migration
 	// parts has one migration for each controller. In each, class is the controller's entry of ingressClasses, and exposure says how
 	// clients reach the controller today, usually through a Service.
@@ -37,7 +37,8 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 	all := in.snapshot()
 	for _, old := range controllers {
 		part := newMigration(in, all, old, options)
-		// newMigration has copied the findings about the input into this report. Drop them here, so that only the group reports them.
+		// newMigration starts each report with in.findings, the findings about the input files. Cut them off, so that they appear only once, in
+		// the group's report.
 		part.report.Findings = part.report.Findings[len(in.findings):]
 		part.class = &config.IngressClass{} // makes deriveKeys put the per-class settings here
 		part.deriveKeys()
@@ -162,8 +163,8 @@ func (g *groupMigration) mergeKey(key string) {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
-		// Take the union of the values. For proxy.workerProcesses, the union is a single value, because a controller either derives "0" (one
-		// worker per core) or does not set the key.
+		// Take the union of the values. For proxy.workerProcesses, that is always the single value "0" (one worker per core), because no
+		// controller derives any other value.
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
@@ -273,8 +274,8 @@ func (g *groupMigration) mergeReport(part *migration) {
 		if at < 0 {
 			merged.Ingresses = append(merged.Ingresses, ing)
 		} else if !part.headgateServes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
-			// Two controllers serve this Ingress today, but headgate gives it only one class. Show the verdict of the controller whose class does
-			// not get it.
+			// Two controllers serve this Ingress today, but headgate gives it only one class, and that is not the class of part. Show the verdict of
+			// part, because its clients are the ones that lose the Ingress.
 			merged.Ingresses[at] = ing
 		}
 	}
@@ -345,9 +346,10 @@ func (m *migration) setClass() {
 		}
 	}
 	// The controller also serves the Ingresses whose annotation kubernetes.io/ingress.class equals its flag --ingress-class. Add that
-	// value as an alias, with two exceptions:
-	//   - The flag has its default value, and no Ingress uses it.
-	//   - An IngressClass has that name. An alias also matches spec.ingressClassName, so it could capture another controller's Ingresses.
+	// value as an alias of the class, except in two cases:
+	//   - The value is the default, "nginx", and no Ingress has it in that annotation.
+	//   - An IngressClass has that name. If it is this controller's, the name has been added above. If it is another controller's, the
+	//     alias would capture that controller's Ingresses, because an alias also matches spec.ingressClassName.
 	annotationClass := m.controller.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }

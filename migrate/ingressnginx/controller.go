@@ -69,6 +69,7 @@ func (w *workload) asController(ref Ref) *controller {
 			continue
 		}
 		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, pod: w.Spec.Template, containerIndex: i}
+		// The rollback scales the controller back to c.replicas. So keep the value 1 for a workload that has been scaled to zero.
 		if w.Spec.Replicas != nil && *w.Spec.Replicas > 0 {
 			c.replicas = *w.Spec.Replicas
 		}

@@ -36,7 +36,8 @@ func product() framework.Product {
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.KeepVariables = true // unless the input uses Flux, an undefined ${NAME} stays as it is, because it may be a variable of nginx
 	files.ReportAllSyntaxErrors = true
-	frameworkInput := framework.NewInput([]framework.Product{product()}) // collects the Helm releases, and findings about the files
+	// frameworkInput is the input type that all converters share. Here it only collects the Helm releases, and the findings about the files.
+	frameworkInput := framework.NewInput([]framework.Product{product()})
 	// Read replaces variables such as ${DOMAIN} with placeholders, and returns the replacer that undoes this.
 	in.variableRestorer = files.Read(frameworkInput)
 	files.InlineValues(frameworkInput) // merges referenced Helm values into their releases
@@ -74,6 +75,7 @@ func (in *Input) addDocument(document gitops.Document) {
 // AddReleases adds the objects that the chart would create for each release. It skips releases whose controller is already in the input.
 // Do not call it if a cluster is read, because the cluster has the real objects.
 func (in *Input) AddReleases(releases []framework.Release) {
+	// The loop adds to in.controllers. Compare the releases only with the controllers that the input had before.
 	knownControllers := slices.Clone(in.controllers)
 	for _, release := range releases {
 		helmChart := newChart(release)

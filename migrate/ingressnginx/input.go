@@ -108,7 +108,8 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 	in.AddReleases(helmReleases) // adds the objects that ingress-nginx's chart would create
 }
 
-// addRaw adds an object of a file, and reports whether it is new and of a kind that the migration reads.
+// addRaw adds an object of a file. added is false if the object is a duplicate, or of a kind that the migration does not read. It is true
+// for an invalid object, whose errors are then in in.parseErrors.
 func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	// in.networkPolicies gets every object, and picks out the network policies, Services and workloads.
 	in.networkPolicies.Add(raw.Key.Namespace, raw.JSON)
@@ -150,8 +151,9 @@ func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 func isRelevantKind(raw manifests.Raw) bool {
 	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
-		// Skip the network policies of Calico and Cilium, which only in.networkPolicies needs. A Ref has no API group, so it would confuse
-		// Calico's NetworkPolicy with the standard one.
+		// Skip the kinds that only in.networkPolicies needs, such as StatefulSets and the policies of Calico and Cilium. Of these kinds, only the
+		// standard NetworkPolicy passes. A Ref has no API group, so Calico's NetworkPolicy would otherwise look like a duplicate of a standard
+		// one with the same name.
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			return false
 		}

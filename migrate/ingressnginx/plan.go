@@ -64,7 +64,8 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		}
 		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
 	}
-	// There are several edge hosts if Gossip.Peers lists them. Without a VIP, the user has yet to list them, so there may be several.
+	// Mention the shared key if there may be several edge hosts. Either headgate.yaml lists them in Gossip.Peers, or it has no VIP yet, and
+	// the user has just been asked to list them.
 	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."
@@ -250,10 +251,10 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 	rollback = Step{
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
-	// Add commands that append the flag to the container's arguments. That works only if the container has plain arguments, and not a shell
-	// script that starts the controller. commandLine joins Command and Args, and splits any script in them into words. So if it returns more
-	// or fewer elements than those two have, there is a script.
+	// Add kubectl commands that append the flag to the container's arguments. If a shell script starts the controller (sh -c "..."), the flag
+	// would not reach the controller, so the steps then have no commands.
 	container := m.controller.container()
+	// commandLine returns Command and Args as one list, but splits a script into words. So a different length reveals a script.
 	usesShellScript := len(commandLine(*container)) != len(container.Command)+len(container.Args)
 	if len(container.Args) > 0 && !usesShellScript {
 		appendArg := func(arg string) []string {

@@ -48,6 +48,7 @@ func (m *migration) deriveKeys() {
 		if m.class != nil && isPerClass {
 			continue // setClass has already stored it
 		}
+		// Copy only a flag that is on the command line. The map flags has only those, whereas the method flag also returns defaults.
 		if value := m.controller.flags[mapping.flag]; value != "" {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
@@ -79,7 +80,8 @@ func (m *migration) setKey(key, origin string, values ...string) bool {
 // overrideConfigMap sets the keys for which headgate would behave wrongly if it simply followed the ingress-nginx ConfigMap.
 func (m *migration) overrideConfigMap() {
 	const snippetsOffSinceMinor = 9 // ingress-nginx 1.9 turned snippets off by default
-	// If the ConfigMap does not mention snippets, ingress-nginx's default applies, which depends on its version.
+	// Since that version, ingress-nginx runs no snippets unless the ConfigMap allows them. headgate translates them unless the ConfigMap
+	// forbids them. So if the ConfigMap says nothing, turn them off explicitly.
 	if m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.minorVersionAtLeast(snippetsOffSinceMinor) {
 		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
 			string(config.IgnoreSnippets))
@@ -139,6 +141,7 @@ func (m *migration) setStatus() {
 		origin = "--update-status=false"
 	}
 	m.setKey("status.enabled", origin, "false")
+	// The cluster has several controllers, but only this one is migrated.
 	otherControllersRemain := len(m.input.controllers) != 1 && m.class == nil
 	if otherControllersRemain {
 		m.makeLeaseAndAccountUnique()

@@ -22,7 +22,8 @@ import (
 // The verdict follows from the findings of the Ingress, which are its entries in the report, each with one of these three levels. Most
 // findings come from the problems that the daemon would report. For example, an invalid path becomes a NotServed finding.
 //
-// m.objects holds the Kubernetes objects, and m.file is the generated headgate.yaml.
+// m.controller is the ingress-nginx controller that is replaced, m.objects holds the Kubernetes objects, and m.file is the generated
+// headgate.yaml.
 func (m *migration) evaluateIngresses() {
 	result := m.buildRoutes()
 	problems := m.problemsByObject(result.Problems)
@@ -69,6 +70,7 @@ func (m *migration) findingsOfIngress(ing *snapshot.Ingress, problems map[Ref][]
 			"this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
 	}
 	findings := m.problemFindings(ing, problems)
+	// If headgate does not serve the Ingress, and no problem explains why, the Ingress is outside the classes or namespaces of headgate.yaml.
 	if len(findings) == 0 && !m.headgateServes(ing.Key) {
 		return []Finding{{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"}}
 	}
@@ -189,8 +191,8 @@ func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []str
 // problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
 // gets the level Alike, because the migration changes nothing about it.
 func (m *migration) problemToFinding(p problem.Problem) Finding {
-	// p.Missing names a referenced object that was not found. If the input does not contain that object at all, the migration has not caused
-	// the problem.
+	// p.Missing names a referenced object that the build has not found. If the input lacks that object too, the migration has not caused the
+	// problem. If the input has it, the migration has: for example, a Service may be in a namespace that headgate would not watch.
 	isAboutReference := p.Reason == problem.BackendNotFound || p.Reason == problem.SecretNotFound || p.Reason == problem.InvalidConfigMap
 	missing := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
 	if isAboutReference && !p.Missing.IsZero() && !m.input.seen[missing] {
@@ -216,7 +218,8 @@ func (m *migration) alsoAffectsIngressNginx(p problem.Problem) bool {
 		return true
 	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
 		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
-		// These warnings describe the same behaviour in both products, unless they concern the annotation ssl-passthrough.
+		// These warnings describe the same behaviour in both products. A warning about the annotation ssl-passthrough is an exception, and always
+		// needs a review.
 		isAboutPassthrough := p.Field == annotations.Field(m.fullAnnotationName("ssl-passthrough"))
 		return p.Warning && !isAboutPassthrough
 	default:
@@ -291,6 +294,7 @@ func (m *migration) reviewConfigMapProblem(configMap Ref, p problem.Problem) {
 	}
 	f := m.problemToFinding(p)
 	key := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]") // "data[use-geoip2]" gives "use-geoip2".
+	// An ignored key is only a note, unless it is one of noticeableIgnoredKeys. Even then, nothing is lost if its value is "false".
 	isNoticeable := slices.Contains(strings.Fields(noticeableIgnoredKeys), key) && m.configMapValue(key) != "false"
 	if p.Reason == problem.UnusedSetting && !isNoticeable {
 		f.Level = Alike

@@ -120,8 +120,8 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		}
 	}
 	var pods []Pod
-	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. A part has the name,
-	// the peers and the Kubernetes objects of one cluster.
+	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. A part has the name
+	// and the Kubernetes objects of one cluster, and part.upstream has only that cluster's peers.
 	for _, part := range splitByCluster(u, objects) {
 		endpoints := part.endpoints(key)
 		for _, pod := range slices.Concat(podsOfPeers(part.upstream, liveView, endpoints), nonPeerPods(built, part, endpoints)) {
@@ -155,6 +155,7 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 	for i, peer := range u.Peers {
 		e := endpointByIP[peer.Address.Addr()]
 		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: liveByAddress[peer.Address.String()]}
+		// peer is the daemon's configuration of this address. p.Peer is the proxy's live state, and is nil if the proxy has not reported it.
 		switch {
 		case peer.Down && u.Clusters != nil: // The upstream spans several clusters.
 			p.State = Down
@@ -187,7 +188,7 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 		isPeer[p.Address.Addr()] = true
 	}
 	// couldServe gets the addresses of all pods that could serve the upstream, whether or not this host can reach them. built.Backends lists
-	// these by upstream and cluster. part.qualifier identifies the cluster, and is "" for the main cluster.
+	// these by upstream and cluster. part.qualifier identifies the cluster, and is "" for the cluster that defines the routes.
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			couldServe[e.Address.Addr()] = true

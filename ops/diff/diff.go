@@ -28,8 +28,9 @@ import (
 	"headgate/sync/source/pluginfolder"
 )
 
-// Daemon gives a comparison access to the running daemon and its nginx. The daemon pushes hosts, upstreams and certificates to nginx
-// as JSON objects. An object's name, such as "host/shop.test", is called its pointer.
+// Daemon gives a comparison access to the running daemon and its nginx. The daemon builds hosts, upstreams and certificates from the
+// Kubernetes objects, and pushes each of them to nginx as a JSON object. The name of such a pushed object, for example "host/shop.test", is
+// called its pointer.
 type Daemon interface {
 	// Object returns the daemon's current version of an object, in the format of luastate.Redacted.
 	Object(ctx context.Context, pointer string) ([]byte, error)
@@ -130,9 +131,11 @@ func (c *comparison) addNote(format string, args ...any) {
 // cannot reproduce.
 func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now time.Time) *compose.Result {
 	configMapProblems := c.useConfigMap(ctx, objects) // applies the settings of an ingress-nginx ConfigMap to c.current
-	options := c.current.Options.Options
-	options.ProfileName = nginxconf.ProfileName // a function, so it is missing from the options that the daemon sends as JSON
-	options.Addresses.WaitsForStatus = false    // show new IP addresses as served without waiting for the Kubernetes status
+	options := c.current.Options.Options              // The outer Options only wraps the build options for JSON.
+	options.ProfileName = nginxconf.ProfileName       // a function, so it is missing from the options that the daemon sends as JSON
+	// The daemon serves a new load balancer address only once it is in the Kubernetes status. This build writes no status, so it must not wait
+	// for one.
+	options.Addresses.WaitsForStatus = false
 	builder := compose.New(options)
 	c.restoreDaemonState(builder, objects, now)
 	result := builder.Build(objects, now)
@@ -233,7 +236,7 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 				}
 			}
 			slices.Sort(names)
-			// Limited says that nginx.conf has the locations for concurrency limits. Adding them is reported with the same reason as a new profile.
+			// The first concurrency limit adds locations to nginx.conf, and sets Limited. The plan uses the reason NewProfile for that reload too.
 			if desired.Config.Limited && !c.current.Config.Limited {
 				names = append(names, "the first concurrency limit")
 			}
@@ -246,7 +249,7 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 			detail = strings.Join(names, ", ")
 		case plan.Listener:
 			detail = strings.Join(diffLists(c.current.Config.Listeners, desired.Config.Listeners), ", ")
-		case plan.Resize: // the objects do not fit into the shared memory, so the plan has a larger size than desired
+		case plan.Resize: // the pushed objects do not fit into nginx's shared memory, so the plan enlarges it
 			detail = fmt.Sprintf("%d MiB to %d MiB", desired.StateBytes>>20, p.StateBytes>>20)
 		default: // the other reasons need no details
 		}
@@ -350,8 +353,7 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 	}
 }
 
-// reportProblems adds the problems that would appear and disappear to the report. A problem that only the daemon can detect is not
-// reported as gone merely because this build did not find it.
+// reportProblems adds the problems that would appear and disappear to the report. built holds the problems of this build.
 func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Order) {
 	after := map[admin.Problem]admin.Problem{}
 	for _, p := range built {
@@ -363,7 +365,8 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 		}
 	}
 	before := map[admin.Problem]admin.Problem{}
-	// Leave a problem out of before if it would otherwise be reported as gone, although only the daemon can detect it.
+	// Only the daemon can detect some problems, such as an unreachable node. This build does not find them, so they would be reported as gone.
+	// Leave them out of before.
 	for _, p := range c.current.Problems {
 		_, foundAgain := after[problemKey(p)]
 		if foundAgain || !foundOnlyByDaemon(p, orders) {

@@ -18,9 +18,12 @@ import (
 	"headgate/gateway/redact"
 )
 
-// references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a profile (a
-// set of proxy settings in nginx.conf) or to a list of client IP ranges. An ID is derived from the content, so it means the same in the old
-// state (c.current) and in the new state (desired). One glossary can therefore hold the entries of both.
+// references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. For example, a route has
+// only the ID of its profile (a set of proxy settings in nginx.conf), but the report should show "proxy-buffering on". Lists of client IP
+// ranges have IDs too.
+//
+// A Glossary holds the definitions behind the IDs. An ID is derived from the content, so it means the same in the old state (c.current) and
+// in the new state (desired). One glossary can therefore hold the definitions of both.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		DefaultProfile: defaults, DefaultMaxRequestBody: c.current.Options.DefaultMaxBodyBytes,
@@ -52,8 +55,8 @@ type Identity struct {
 	Content    string         `json:"content"`
 	Verify     bool           `json:"verify,omitempty"`
 	Depth      uint8          `json:"depth,omitempty"`
-	Name       model.HostName `json:"name,omitempty"`
-	ServerName bool           `json:"serverName,omitempty"`
+	Name       model.HostName `json:"name,omitempty"`       // proxy-ssl-name: the hostname that the backend's certificate must have
+	ServerName bool           `json:"serverName,omitempty"` // proxy-ssl-server-name: whether to send SNI
 	Protocols  []string       `json:"protocols,omitempty"`
 	Ciphers    string         `json:"ciphers,omitempty"`
 }

@@ -72,9 +72,12 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 // home that `headgate clusters home` has chosen. isHome reports whether a kubeconfig points to the current home.
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds that cluster, so that this host can
-	// follow. This exception does not apply if this host once listed the cluster and has removed it. record.ForgottenClusters counts such
-	// removals.
+	// Suppose that the group has chosen green as its home, but this host does not list green, and so still serves blue. The reload that adds
+	// green changes this host's effective home. Allow it, so that this host can follow the group, provided that the configured home is still
+	// blue.
+	//
+	// Do not allow it if this host may have listed green before, and has removed it. record.ForgottenClusters counts the clusters that this
+	// host has removed.
 	removedOnThisHost := record.ForgottenClusters != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {

@@ -94,6 +94,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	if d.Watch == nil {
 		return c, nil
 	}
+	// Reject an edit that points the home's kubeconfig at another configured cluster, because that would change the home without any checks.
 	d.Watch.SetKubeconfigValidator(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
 	coordinator.channel = h.Channel(topic)
 	coordinator.layer = newLayer(h.Paths.Handover, coordinator.log)
@@ -193,7 +194,7 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := clusterNameOf(k.host.CurrentConfig(), watched)
-	// The watch is about to leave a cluster that the last handover made the home, although the record names no other home.
+	// In the example, the watch is about to leave green, although the record names no home, and the last handover was for green.
 	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.currentHandover().To == name {
 		return name
 	}
@@ -214,7 +215,8 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		}
 		homeName := clusterNameOf(k.host.CurrentConfig(), wantedKubeconfig) // "" if the configuration lists no clusters
 		watchedKubeconfig, _ := k.daemon.Watch.Kubeconfig()
-		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
+		// A host that was down may learn of the new home before it has the handover. It must first ask the other hosts for the handover, or it
+		// would assign new addresses.
 		switching := wantedKubeconfig != watchedKubeconfig && homeName != ""
 		// lacksHandover is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
 		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
@@ -227,6 +229,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 			err = k.syncHandover(ctx)
 			lastSync = time.Now()
 		}
+		// Hold the switch back only if the sync has failed. After a successful sync, no host has a newer handover to wait for.
 		if err != nil && lacksHandover() {
 			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", homeName, err)
 		}

@@ -33,8 +33,8 @@ const (
 //
 // An outdated copy could lack an access rule that the proxy already enforces. Two independent measures keep such a copy from being used:
 //
-//   - The file is deleted before the loop sees a change to anything but endpoints and nodes. It is written again once the proxy has
-//     the change. Unlike writing, deleting works even on a full disk.
+//   - The file is deleted before the loop sees a change of the "rules", which are all objects except endpoints and nodes. It is written
+//     again once the proxy has the change. Unlike writing, deleting works even on a full disk.
 //   - The file has a digest of the proxy's routes, access rules and certificates, and is used only if that digest still matches.
 type fallback struct {
 	fallbackConfig
@@ -42,7 +42,7 @@ type fallback struct {
 	saveNeeded chan struct{} // signals that there is something to save
 
 	mu           sync.Mutex         // guards the fields below, and the renaming and removal of the file
-	copyInUse    *storedHome        // the copy in use, or nil
+	copyInUse    *storedHome        // the copy that restore has loaded from the file, until the home can be read; otherwise nil
 	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
 	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
 	fileMayExist bool               // false after removeFile, until the file is written again
@@ -81,7 +81,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 	objects, complete := f.source.Snapshot()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// The home has not been read yet, so use the stored copy if there is one.
+	// The home has not been read completely yet. If restore has loaded the copy, return that instead.
 	if !complete {
 		if f.copyInUse == nil {
 			return objects, false
@@ -89,7 +89,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 		f.lastSnapshot = f.copyInUse.Objects
 		return f.lastSnapshot, true
 	}
-	// Live objects replace the copy. Delete the file if anything other than endpoints and nodes has changed.
+	// The home has been read, so stop using the copy. If the rules have changed, the file is outdated, so delete it.
 	if f.fileMayExist && !sameRules(f.lastSnapshot, objects) {
 		f.removeFile()
 	}
@@ -118,8 +118,8 @@ func (f *fallback) inUse() (stored *storedHome, rejected string) {
 	return f.copyInUse, f.rejectReason
 }
 
-// afterSync schedules a save, once the proxy has the configuration that was built from the last snapshot. If only one cluster is left
-// and the file still exists, that save deletes the file.
+// afterSync is called once the proxy has the configuration that was built from the last snapshot, and schedules a save. With only one
+// cluster, no copy is needed. It then schedules a save only if a file may be left over, because that save deletes the file.
 func (f *fallback) afterSync(result *compose.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -144,6 +144,7 @@ func (f *fallback) forwardChanges(ctx context.Context) error {
 // run restores the copy if the daemon needs it, and then keeps the file up to date. It saves for the last time when ctx ends.
 func (f *fallback) run(ctx context.Context) error {
 	_ = statefile.Remove(f.stagingFile()) // A crash may have left this file. If it cannot be removed, the next write replaces it.
+	// At the start, poll until it is clear whether the copy is needed. With only one cluster, there is no copy.
 	for f.enabled() {
 		decided := f.restore()
 		if decided {

@@ -18,7 +18,8 @@ import (
 // For example, the Service shop/db has 192.0.2.5 in the cluster blue. When green becomes the home, its shop/db gets that address.
 //
 // The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and no effect on an object that
-// is deleted and created again. A finished handover is never modified. Its JSON is saved in a file, and sent to the other gateway hosts.
+// is deleted and created again. A handover is immutable once it has been published. Its JSON is saved in a file, and sent to the other
+// gateway hosts.
 type handover struct {
 	// Number is the version; the hosts keep the handover with the highest Number. It is 0 if the home was never changed.
 	Number uint64 `json:"number"`
@@ -97,8 +98,8 @@ func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot,
 	for _, lease := range current.result.Leases {
 		next.carryAddresses(lease, find(newHomeObjects, lease.Owner))
 	}
-	// Carry over the UIDs that key the session cookies. An object that has itself inherited its sessions, in an earlier change of the home,
-	// keys its cookies with FormerUID and not with its own UID.
+	// The key of a sticky cookie is derived from the UID of its object, so the successor must go on using the old object's UID. The old object
+	// may itself have inherited a UID, in an earlier change of the home. That FormerUID is then the one to pass on.
 	for _, key := range stickyObjects(current) {
 		old, successor := find(current.objects, key), find(newHomeObjects, key)
 		if old != nil && successor != nil {
@@ -127,8 +128,8 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	}
 }
 
-// withoutFinished drops the addresses that have been written to a status, and the webhook's Secret once the home has its own. It
-// returns h itself if there is nothing to drop.
+// withoutFinished returns the handover without the entries that are no longer needed: the addresses that have been written to a status, and
+// the webhook's Secret once the home has its own. It returns h itself if there is nothing to drop.
 func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	next := *h
 	next.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
@@ -192,6 +193,7 @@ func (r objectRef) find(s *snapshot.Snapshot) snapshot.Object {
 	return nil
 }
 
+// find returns the object with the given kind, namespace and name, or nil. Unlike objectRef.find, it ignores the UID.
 func find(s *snapshot.Snapshot, key claim.Key) snapshot.Object {
 	if kind, known := snapshot.KindNamed(key.Kind); known {
 		return kind.Find(s, key.Key)

@@ -65,8 +65,9 @@ func newerHandover(own, received *handover) *handover {
 	return own
 }
 
-// save drops the entries of the handover that are finished, such as an address that has been written to the object's real status. Update
-// writes each change to the file, and Flush repeats a write that has failed.
+// save cleans up the handover, and makes sure that it is on disk. It drops the entries that are no longer needed, such as an inherited
+// address that has been written to the object's real status. Update writes each change to the file, and Flush repeats a write that has
+// failed.
 func (l *layer) save() error {
 	if base := l.base.Load(); base != nil {
 		l.current.Update(func(current *handover) *handover { return current.withoutFinished(base) })
@@ -139,7 +140,8 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 		}
 	}
 	for _, entry := range h.Addresses {
-		// isStatusUnchanged is true if the object exists, and its status is still as it was when the home changed.
+		// Override the status only while it is as it was when the home changed. Once it differs, headgate has written the real status.
+		// isStatusUnchanged is also false if the object does not exist.
 		if object := entry.find(base); entry.isStatusUnchanged(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
 			status := addressStatus(modifiable(entry.Object, object))

@@ -164,8 +164,9 @@ func routeFor(host *model.Host, path string) *model.Route {
 // keepsChecks reports whether next has all the access control of old, unchanged. There is no general way to tell whether a changed
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
-	allowListChanged := old.Clients != "" && old.Clients != next.Clients
-	// Each of a route's Closings describes requests that it must reject, because another rule protects them.
+	allowListChanged := old.Clients != "" && old.Clients != next.Clients // A route's Clients is the ID of its IP allow-list.
+	// Each of a route's Closings describes requests that it must reject, because another rule protects them. For example, a public route for
+	// "/" rejects /admin if it has won the hostname against an object that requires a login there.
 	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
 	if allowListChanged || hasFewerRejectRules {
 		return false
@@ -173,7 +174,7 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	// Route.Checks lists a route's checks in one string, so a substring test allows next to have additional checks.
+	// Route.Checks is a fingerprint that joins the route's checks in one string. The substring test allows next to have additional checks.
 	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
@@ -219,7 +220,7 @@ func (c *comparison) compareListeners() {
 		case old.Closed: // it serves nothing now, so nothing is lost
 		case next == nil || next.Closed:
 			c.addLoss("route", "listener %s would not be served", old.ID)
-		case old.Clients != nil && !reflect.DeepEqual(old.Clients, next.Clients):
+		case old.Clients != nil && !reflect.DeepEqual(old.Clients, next.Clients): // A listener's Clients validates client certificates.
 			c.addLoss("check", "the validation of client certificates on listener %s would be removed or changed", old.ID)
 		default:
 			c.compareListenerCertificates(old, next)
@@ -270,7 +271,7 @@ func (c *comparison) compareStreams() {
 			c.addLoss("check", "the source ranges of %s would be removed or changed", name)
 		case len(next.Certificates) < len(old.Certificates):
 			c.addLoss("certificate", "%s would lose a certificate", name)
-		case len(next.ServerNames) < len(old.ServerNames):
+		case len(next.ServerNames) < len(old.ServerNames): // The key has only ServerName, which is the first of these hostnames.
 			c.addLoss("route", "%s would lose a hostname", name)
 		}
 	}
@@ -286,7 +287,8 @@ func keepsSourceRanges(old, next *model.Stream) bool {
 
 // compareAddresses reports each IP address that a Service or Gateway serves now, and would not be assigned in the new home.
 func (c *comparison) compareAddresses() {
-	// A lease records the addresses of one Service or Gateway.
+	// A lease records the addresses of one Service or Gateway. Served has those that get traffic. Assigned has those that are to be written to
+	// the status, and an address is only served once it is there. The new home's statuses have not been written yet, so use Assigned for it.
 	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
 	for _, old := range c.old.result.Leases {
 		kept := ipam.IPsOf(leases[old.Owner].Assigned)

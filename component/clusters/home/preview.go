@@ -101,32 +101,33 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 	}
 }
 
-// compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the baseline,
-// which is what the proxy serves now.
+// compare builds the objects of the named cluster as the daemon would if that cluster were the home. It then compares the result with the
+// present home in two ways. baseline.Compare lists all changes to the proxy's configuration, and findLosses lists what would stop working.
 func (k *Coordinator) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
 	baseline, err := k.daemon.CurrentBaseline(ctx)
 	if err != nil {
 		return nil, err
 	}
-	current, unknownLosses := k.presentState()
+	present, unknownLosses := k.presentState()
 	p := &preview{losses: unknownLosses}
 	webhookSecret, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	// The present home may itself have inherited addresses and keys, at an earlier change. It needs them until this change has
-	// succeeded, so the new handover is built on top of the active one.
+	// A handover gives the new home's objects the addresses and cookie keys of their counterparts in the present home. The present home may
+	// itself have inherited some, at an earlier change, and needs them until this change has succeeded. So the new handover keeps those
+	// entries of the active one.
 	activeHandover := k.layer.current.Load()
-	p.handover = activeHandover.next(current, objects, webhookSecret)
-	// The daemon passes a cluster's objects through a stack of layers, each of which adds or changes objects. k.layer is the layer that
-	// applies the active handover. Apply the new handover in its place. Then let PreviewAbove apply the layers after k.layer, which add ACME
+	p.handover = activeHandover.next(present, objects, webhookSecret)
+	// The daemon passes a cluster's objects through a stack of layers, each of which adds or changes objects. The first is k.layer, which
+	// applies the active handover. Apply the new handover in its place. PreviewAbove then applies the remaining layers, which add ACME
 	// certificates, for example.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
-	oldHome := clusterNameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
+	oldHome := clusterNameOf(k.host.CurrentConfig(), present.objects.Kubeconfig)
 	reachability := withHome(baseline.Reachability, oldHome, name)
 	p.report, p.result, err = baseline.Compare(ctx, objects, reachability)
 	if err != nil {
 		return nil, err
 	}
-	p.losses = append(p.losses, findLosses(current, gatewayState{objects, p.result}, time.Now())...)
+	p.losses = append(p.losses, findLosses(present, gatewayState{objects, p.result}, time.Now())...)
 	if p.handover.Webhook != nil {
 		p.report.Notes = append(p.report.Notes, fmt.Sprintf(
 			"the admission webhook keeps its CA, but cluster %s does not call it: after the change, run `headgate webhook uninstall` "+

@@ -32,9 +32,11 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter holds a route's mirrors. It has either a URL, from the annotation mirror-target, or Copies, from Gateway API's RequestMirror.
-// fromIngress or fromRule creates it, Resolve looks up its backends, and the result is pushed to the proxy as JSON. The tag `show` says
-// how much of a field may be displayed.
+// Filter holds a route's mirrors, in one of two forms. An Ingress has one mirror, a URL from the annotation mirror-target. A Gateway API
+// rule can have several, which are Services from its RequestMirror filters. These are in the field Copies.
+//
+// fromIngress or fromRule creates the filter, Resolve looks up its backends, and the result is pushed to the proxy as JSON. The tag `show`
+// says how much of a field may be displayed.
 type Filter struct {
 	// Upstream, Host, Target and TLS are the resolved URL: its endpoints, the Host header, the path and query, and whether to use https.
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
@@ -44,7 +46,7 @@ type Filter struct {
 	Namespace    string `json:"namespace" show:"plain"`
 	TLS          bool   `json:"tls"`
 	IncludesBody bool   `json:"body"` // the copies include the request body
-	// Copies are backends that receive the request with its original host and path.
+	// Copies has one entry for each RequestMirror filter. Its backend receives the request with the original host and path.
 	Copies []Copy `json:"copies,omitzero"`
 
 	// URL and Setting are only needed by Resolve. Setting identifies the annotation, for error messages.
@@ -52,7 +54,7 @@ type Filter struct {
 	Setting claim.Setting `json:"-"`
 }
 
-// Copy mirrors a share of the requests to one backend.
+// Copy is one mirror of a Gateway API rule. It sends a fraction of the requests to one backend.
 type Copy struct {
 	call.Call // the backend, and how the request is sent to it
 	// Fraction is the mirrored fraction as {numerator, denominator}.
@@ -67,10 +69,11 @@ func (Filter) Optional() bool { return true }
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.IncludesBody }
 
-// MergeAfter implements filter.Merger. It combines f with the mirrors that come earlier in the same rule. Each mirror gets the request with
-// the changes of the filters before it. For example, with "mirror to A, set a header, mirror to B", only B gets the header.
+// MergeAfter implements filter.Merger. before holds the rule's earlier filters. A rule has a single Filter for all its mirrors, so the
+// result has the earlier mirrors, followed by those of f. Each mirror gets the request with the changes of the filters before it. For
+// example, with "mirror to A, set a header, mirror to B", only B gets the header.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
-	earlier, _ := model.FilterOf[Filter](before)
+	earlier, _ := model.FilterOf[Filter](before) // an empty Filter if f is the rule's first mirror
 	copies := slices.Clip(earlier.Copies)
 	for _, c := range f.Copies {
 		c.ApplyEarlierFilters(before)
@@ -83,6 +86,7 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 // Resolve looks up the mirrors' backends. It never fails: an unusable mirror is omitted, and the route is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Namespace = env.Claim.Meta.Namespace
+	// A filter has either a URL or Copies. So if the URL is unusable, resolveCopies finds nothing either.
 	if f.URL != nil && f.resolveURL(env) {
 		return f, nil
 	}

@@ -84,11 +84,13 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{plural: "Services", portsField: "spec.ports", class: lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// WrittenByHeadgate only shows that some installation of headgate has written the status. If the Service has no class, two installations
-	// may both serve it, so the status may be the other one's. Then treat it like the status of any other controller.
+	// A Service without a class may be served by two installations of headgate. WrittenByHeadgate does not say which of them has written the
+	// status. So for such a Service, clear the flag, and treat the status like that of another controller.
 	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
-	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted) // Wanted has the requested IPs
+	// Choose the IP families: those of the Service, or only the one in which another controller has already given it an address. Wanted holds
+	// the IP addresses that the Service asks for.
+	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
 	// While a manifest file is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
 	// meant to remove a client, so allow only the clients that both versions allow.

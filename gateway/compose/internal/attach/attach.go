@@ -23,6 +23,11 @@ import (
 // example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
 // of the route gets both filters. If a policy cannot be applied, the path fails closed: it rejects all requests.
 // See docs/design/policies.md.
+//
+// Some references come from a migration away from another gateway product, the "old gateway". headgate.yaml can declare that a policy
+// replaces an access rule of the old gateway, such as a Traefik Middleware with a password. It can also drop such a rule without a
+// replacement. That is a "waiver", a reference that names no policy. In both cases, headgate.yaml has a fingerprint of the rule, and the
+// path fails closed once the rule no longer matches it.
 type attacher struct {
 	*Stage
 	// version is the input at first. When attachToVersion returns, it is the copy with the policies applied.
@@ -38,7 +43,8 @@ type attacher struct {
 
 	referencedPolicies []snapshot.Key // the policies that the object depends on, including missing ones
 	problems           []problem.Problem
-	// accessFingerprint comes from the first path that has access checks, and closedReason from the first path that is closed.
+	// accessFingerprint identifies the policies that restrict access to the first path that has any. closedReason says why the first closed
+	// path is closed.
 	accessFingerprint, closedReason string
 	// delegatingPolicies are the policies that say which namespaces may use which hostnames. They are recorded only for an Ingress.
 	delegatingPolicies []*edgepolicy.Policy
@@ -68,8 +74,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Served = served.version
 		policyKeys = served.referencedPolicies
 		problems = served.problems
-		// An Ingress is closed as a whole, because all its paths have the same policies. DependsOnOtherObjects is set only for the objects of
-		// Gateway API, whose paths are closed one by one.
+		// An Ingress is closed as a whole, because all its paths have the same policies. The paths of a Gateway API route are closed one by one.
+		// DependsOnOtherObjects tells the two apart: it is true exactly for the objects of Gateway API.
 		if !entry.Served.DependsOnOtherObjects {
 			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
 		}
@@ -80,7 +86,7 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Newest = newest.version
 		policyKeys = append(policyKeys, newest.referencedPolicies...)
 	}
-	if policyKeys != nil {
+	if policyKeys != nil { // The entry's previous list was cleared before this call, so an empty list needs no update.
 		st.SetUsedPolicies(entry, collection.SortedUnique(policyKeys, snapshot.Key.Compare))
 	}
 	return problems
@@ -172,7 +178,8 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	paths := slices.Clone(original)
 	for i := range paths {
 		p := &paths[i]
-		// Add the policies of the path's Service first, and then combine them with all the other policies.
+		// withBackendPolicies only appends the references to the policies of the path's Service. withPolicies then looks up and applies all
+		// policies.
 		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
 		if urlmatch.IsACMESolver(*p) {
 			a.warnOfCheckedChallenge(p)
@@ -207,7 +214,7 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
-		// In a migration, the administrator can waive an access rule of the old gateway. That yields a reference without a policy.
+		// A waiver names no policy, so it adds nothing. A waiver whose fingerprint no longer matches is not skipped, and fails closed below.
 		if a.isConfirmedWaiver(ref) {
 			continue
 		}
@@ -222,6 +229,8 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 			// AttachedBy copies the blocks, and records in each access check which object has attached it. That decides the order of the checks: a
 			// Gateway's checks run before those of its routes.
 			attached := edgepolicy.AttachedBy(ref, policy.blocks)
+			// On a repeated reference, drop the checks, which have been added before. Add the other blocks again, because their position matters: if
+			// several policies set "cache", for example, the last one applies.
 			if !firstReference {
 				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.IsAccessCheck })
 			}
@@ -257,14 +266,14 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, cl
 		a.reportProblem(ref, problem.InvalidPolicy, ref.Invalid)
 		return nil, "the name of one of its policies cannot be read"
 	}
-	if ref.Name != "" { // A reference that only concerns the old gateway's access rules may name no policy.
+	if ref.Name != "" { // A waiver names no policy, and neither does a reference from FailClosedRefs (see defaultPoliciesFor).
 		a.referencedPolicies = collection.AppendUnlessLast(a.referencedPolicies, ref.Key)
 	}
-	// A policy may replace access rules of the old gateway. Fail closed if those rules have changed since the administrator
-	// confirmed the replacement.
+	// Fail closed if the old gateway's access rules have changed since the administrator recorded their fingerprints.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
-		// If the change was the deletion of one of the old gateway's objects, ref.Referrer names the deleted object. Record it as missing.
+		// Here, ref.Referrer is only set if the change was a deletion, and it then names the old gateway's deleted object. Record that object as
+		// missing.
 		if deletedObject := ref.Referrer; deletedObject.Kind != "" {
 			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}

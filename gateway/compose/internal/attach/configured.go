@@ -26,7 +26,8 @@ import (
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, accessRulesChanged := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// The setting followOldGateway also watches the old gateway's routes from which converted routes were made (their "originals").
+	// A migration may have converted the old gateway's routes (the "originals") into routes for headgate. With the setting followOldGateway,
+	// headgate also looks for later edits to the originals.
 	if st.Options.MigrationMappings.FollowOldGateway {
 		oldGatewayChanged := accessRulesChanged || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
@@ -72,9 +73,9 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// ref.Replaces holds the confirmed fingerprints, and two kinds of references have none. An ordinary reference replaces nothing, and its
-	// UnappliedEdit is "". A placeholder reference makes a route fail closed after followEdits has detected an edit, and its UnappliedEdit
-	// describes that edit.
+	// ref.Replaces holds the fingerprints to verify. Without them, the result is ref.UnappliedEdit. That is "" for an ordinary reference. But
+	// if followEdits has found an edit that headgate cannot apply, each affected route gets an extra reference whose UnappliedEdit describes
+	// the edit. Returning that text makes the route fail closed.
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
@@ -86,8 +87,8 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	return mismatch
 }
 
-// isConfirmedWaiver reports whether a reference is a waiver, which drops foreign access rules without naming a policy in their place. It
-// returns false if those rules have changed since the administrator confirmed the waiver.
+// isConfirmedWaiver reports whether a reference is a waiver that still holds. A waiver is a mapping without a policy: in the example above,
+// the administrator would decide that the route needs no password at all. The waiver stops holding when the fingerprint no longer matches.
 func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}
 	isValid := ref.Invalid == ""

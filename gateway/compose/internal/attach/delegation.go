@@ -42,9 +42,9 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 
 // enforceRouteDelegation disables the matches of a route that lie outside the paths delegated to its namespace.
 //
-// For example, the namespace blog has only /blog, but writes a match for /shop. That match must take no requests from the namespace shop.
-// It is marked as invalid instead of being deleted, because it may carry an access check. Deleting it could let its requests fall through
-// to a less protected match of the namespace blog.
+// For example, the namespace blog has only /blog, but writes a match for /shop. The requests for /shop then go to a matching rule of
+// another namespace, or fail if there is none. The match is marked as invalid instead of being deleted, because it may carry an access
+// check. Without the match, its requests could fall through to another match of the namespace blog that has no check.
 func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
@@ -54,7 +54,8 @@ func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	if delegations == nil {
 		return
 	}
-	// The hosts of a route usually share one slice of paths. If they also have the same delegations, compute the result only once.
+	// The hosts of a route usually share one slice of paths, which sliceIdentity identifies by its address. If the hosts also have the same
+	// delegations, compute the result only once.
 	var delegationsKey strings.Builder
 	for _, d := range delegations {
 		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
@@ -119,7 +120,8 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 
 // hasUnknownDelegation reports whether the delegations of a referenced policy are unknown, because the policy is missing or invalid.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	// A waiver names no policy, and so has no delegations. It only drops an access rule of the old gateway that headgate has replaced.
+	// In a migration from another gateway product, the administrator can drop an access rule of that product without replacing it. Such a
+	// "waiver" is a reference that names no policy. So it is not a missing policy, and has no delegations.
 	if a.isConfirmedWaiver(ref) {
 		return false
 	}
@@ -127,7 +129,7 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	if policy == nil {
 		return true
 	}
-	// The delegations of an invalid policy are still known if its last good version is served.
+	// An invalid policy counts as unknown only if no last good version is served in its place.
 	return policy.status.Served == nil && policy.newest.Invalid
 }
 

@@ -18,8 +18,9 @@ import (
 
 // setLoginDomains records the domains of a policy's OIDC session cookies (cookieDomain). p is nil if the policy was deleted.
 //
-// The proxy uses these domains to keep the session cookies from other backends in them. That is needed even while the policy is invalid or
-// unused. Browsers keep sending the cookies, and a cookie that leaks in that time would work again once the policy is fixed.
+// With cookieDomain example.com, browsers send the session cookie to every host in that domain, including hosts that do not use the policy.
+// The proxy needs the domains to keep the cookie from the backends of those hosts. It must do so even while the policy is invalid or
+// unused, because a cookie that leaks in that time would work again once the policy is fixed.
 func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 	delete(st.loginDomains, key)
 	if p == nil {

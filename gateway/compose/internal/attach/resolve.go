@@ -41,13 +41,14 @@ type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// referrers maps a policy to the objects that reference it. It includes references to policies that do not exist.
 	referrers map[snapshot.Key]map[*core.Entry]struct{}
-	// targets holds the objects that policies select with targetRefs, by the policy's namespace and name. It is usually empty:
-	// headgate does not support targetRefs, so such a policy is invalid and its targets fail closed.
+	// targets holds the objects that policies select with a field such as targetRefs, by the policy's namespace and then its name. It is
+	// usually empty, because headgate does not support such fields. The policy is then invalid, and the selected objects fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes caches the size in bytes of each shared value and IP list (see resolvedPolicy), by namespace and name, for the memory quota.
 	sizes map[string]map[string]int64
-	// mismatchByFingerprints is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
-	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
+	// mismatchByFingerprints is used in a migration from another gateway product. There, a policy can replace that product's access rules,
+	// such as a Traefik Middleware, and headgate.yaml records their hashes (fingerprints). This map caches, for each set of recorded hashes, a
+	// message that says how the rules have changed since. The message is "" if they are unchanged.
 	mismatchByFingerprints map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError     string
@@ -82,8 +83,8 @@ func (p *resolvedPolicy) strength() claim.Strength {
 	return p.status.Served.Strength
 }
 
-// hasSameEffect reports whether both policies would produce the same routes. Either may be nil. The ShareWith of the newest version is
-// compared too, because it decides which namespaces may use the policy while no version is served.
+// hasSameEffect reports whether two resolved states of a policy would produce the same routes. Either may be nil. It also compares
+// ShareWith of the newest versions: while no version is served, that list decides which namespaces may reference the policy.
 func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
 	if p == nil || other == nil {
 		return p == other
@@ -103,8 +104,8 @@ func (st *Stage) MarkAll() {
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.LastSnapshot.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	// byKey is empty in the first build. lastGoodPolicies then holds the policies that were restored from disk after a restart. Mark those
-	// too, because they may have been deleted while the daemon was down.
+	// After a restart, lastGoodPolicies holds the policies that were restored from disk. One of them may have been deleted while the daemon
+	// was down, and is then in neither snapshot. So mark all of them in the first build, in which byKey is still empty.
 	if len(st.policies.byKey) == 0 {
 		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
@@ -137,8 +138,8 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 // Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
 // the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
-	// Mark the policies whose Secrets or Services have changed. A unit is anything that depends on such objects: a host, a route or a policy.
-	// Only the policies matter here.
+	// Mark the policies whose Secrets or Services have changed. EachDependent visits each host, route and policy (a core.Unit) that uses a
+	// changed Secret or Service. Only the policies matter here.
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
 			if key, ok := u.Policy(); ok {
@@ -212,7 +213,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	}
 	problems := slices.Clone(policy.newest.Problems)
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.WithOutcome(outcome) })
-	policy.status.Invalid = firstError(problems)
+	policy.status.Invalid = firstError(problems) // a mistake in the policy itself
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
 	const noHostName = ""
@@ -220,7 +221,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	if policy.status.Served != nil {
 		resolveBlocks(builder, policy)
 	}
-	policy.status.Unresolved = firstError(builder.Problems)
+	policy.status.Unresolved = firstError(builder.Problems) // an unusable reference, such as a missing Secret
 	policy.sharedValues, policy.ipLists = builder.TakeValues()
 	policy.recordProviders(builder.Problems)
 	policy.recordSessionCheck()
@@ -256,8 +257,9 @@ func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *fil
 	return env
 }
 
-// resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
-// any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
+// resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, it sets policy.status.Served to
+// nil, so that the policy's routes fail closed. Any other block that fails is only left out. resolveBlocks continues after an error, so
+// that all referenced objects are watched and all problems reported.
 func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	// Wrap the policy in the type that represents Ingresses and routes, so that problems can be reported against it in the same way.
 	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyStub{}}
@@ -326,7 +328,8 @@ func firstError(problems []problem.Problem) problem.Problem {
 	return problem.Problem{}
 }
 
-// SetUsedPolicies records which policies an object references, replacing the previous list.
+// SetUsedPolicies records which policies an object references, replacing the previous list. The status of a policy has the number of its
+// users, so the statuses of both the old and the new policies become stale.
 func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 	policies := &st.policies
 	for _, key := range e.Policies {

@@ -86,8 +86,9 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	for _, service := range backendServices(v.Claim) {
 		claimCopy.Policies = append(claimCopy.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
-	// listenerPolicies adds the policies that target a listener to the policies that its Gateway references. It returns the same slice for all
-	// hosts of a listener. That saves memory later: hosts share one copy of their paths only if they have the very same slice of policies.
+	// listenerPolicies returns the policies that a host or stream inherits from its listener: those that the Gateway references (referenced),
+	// followed by those that target the listener. All hosts of a listener get the same cached slice. That saves memory, because the hosts of a
+	// route can later share one copy of their paths only if they have the very same slice of policies.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
 	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
 		if id == "" { // The hosts of an Ingress have no listener, and so inherit no policies.

@@ -26,9 +26,11 @@ const (
 
 var parameterName = regexp.MustCompile(`^[A-Za-z0-9_.:-]{1,64}$`)
 
-// Flow holds the login settings that depend on the OpenID provider. They come from the catalog of known providers, unless a
-// field of the policy overrides them. A "recheck" verifies a session that has no refresh token, by silently redirecting
-// the browser to the provider.
+// Flow holds the login settings that depend on the OpenID provider. They come from the package catalog, which has the defaults for known
+// providers such as Keycloak, unless a field of the policy overrides them.
+//
+// The proxy must notice when the provider has blocked a logged-in user. With a refresh token, it does so by refreshing the session. Without
+// one, it silently redirects the browser to the provider from time to time. That redirect is called a "recheck".
 //
 // The tag `show` says how a text may appear in diagnostic output: "plain" marks a value that is not secret.
 type Flow struct {
@@ -153,9 +155,12 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	if o.provider == "" {
 		defaults = catalog.Recognize(issuer, endpoints.Token, endpoints.JWKS)
 	}
+	// A login can get a refresh token in three ways: headgate adds a request for it, the policy itself lists the scope offline_access, or the
+	// provider issues it without being asked.
 	asksForRefreshToken := o.asksForRefreshToken(defaults, endpoints)
 	policyListsOfflineScope := slices.Contains(o.scopes, offlineScope)
 	recheckAfter := cmp.Or(o.recheckAfter, defaults.RecheckAfter, catalog.DefaultRecheckAfter)
+	// After the deadline, requests other than page loads are rejected. So the recheck must be due by then at the latest.
 	if o.recheckDeadline != 0 {
 		recheckAfter = min(recheckAfter, o.recheckDeadline)
 	}
