@@ -33,7 +33,8 @@ var (
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	m.ca.accountMu.Lock()
 	defer m.ca.accountMu.Unlock()
-	// Load the account key, or create one. A missing record is returned as an empty record.
+	// Load the account key, or create one. The record keeps it in Issued.Key, where the record of a host name keeps its certificate's key. A
+	// missing record is returned as an empty record.
 	record := m.store.Get(accountPrefix + m.cfg.Directory())
 	if record.Issued.Key == nil {
 		// The error is ignored, because only the replication can fail here, and other hosts fetch missed records later.
@@ -69,11 +70,11 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	return account, err
 }
 
-// nextAccount returns the stored form of a new account key. If hosts have different keys in their copies of the record, the key with the
-// highest number wins.
+// nextAccount returns the stored form of a new account key, with a Number. If hosts have different keys in their copies of the record, the
+// key with the highest Number wins.
 func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
-	// The number of a first key decreases over time, so that the oldest account wins. That matters if a new host creates a key before it has
-	// synced with the others.
+	// A new host may create a key before it has synced with the others. The group's existing key must win then. So the later a first key is
+	// created, the lower its number is.
 	number := math.MaxInt64 - m.ca.now().Unix()
 	if current.Issued.Key != nil { // a deliberate replacement must win over the current key
 		number = current.Issued.Number + 1
@@ -101,11 +102,13 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 	return account, nil
 }
 
-// recheckAccount drops the cached account if the account may have caused a failed order, and returns the error to report. It suspects the
-// account for most errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status
-// 500.
+// recheckAccount is called after a failed request to the CA, and returns the error to report. If the account may be the cause, it drops the
+// cached account, so that the next request looks it up again.
+//
+// Most errors from the CA put the account under suspicion, because CAs report a lost account in different ways. Caddy 2.6, for example,
+// responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
-	kind := failed.kind()
+	kind := failed.kind() // the ACME problem type; "" if the error is not a response of the CA
 	isLocalError := kind == ""
 	hasOtherCause := isLocalError || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure()
 	// isAccountFailure means that looking up or registering the account has just failed, so checking again would tell nothing new.

@@ -43,11 +43,11 @@ type Config struct {
 	// Socket is the unix socket through which the proxy hands over TLS-ALPN-01 connections.
 	Socket   string
 	Resolver dns01.Resolver
-	// Served returns the names whose certificates the proxy still serves from before the daemon's start. It may be nil.
+	// Served returns the names for which the proxy already serves a certificate when the daemon starts. It may be nil.
 	Served func() []string
 	// Addresses returns the known IP addresses at which clients reach the gateway.
 	Addresses func() []netip.Addr
-	// Listeners is only used to detect a change of the ports, which causes failed orders to be retried.
+	// Listeners is only watched for changes. After a change of the ports, failed orders are retried.
 	Listeners config.Listeners
 	UserAgent string
 	// Now is the wall clock.
@@ -63,7 +63,7 @@ type Manager struct {
 	group      *groupView // the other gateway hosts
 	challenges *challenges
 	dns        *dns01.Client
-	overlay    overlay               // adds the certificates, as synthetic Secrets, to the objects that the daemon builds from
+	overlay    overlay               // adds the certificates, as synthetic Secrets, to the input of each build
 	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil after a successful load
 	wake       chan struct{}         // wakes the scheduler
 
@@ -76,7 +76,7 @@ type Manager struct {
 	mu sync.Mutex // guards the fields below
 	// wanted lists the names that need a certificate, sorted. Until the first call of Want, it lists those that the proxy already serves.
 	wanted         []claim.Order
-	hasBuildResult bool                 // Want has been called
+	hasBuildResult bool                 // the first build has finished, and has called Want
 	openOrders     map[string]openOrder // this host's orders in progress, by name
 	// postponeReasons holds, by name, the reason why this host delays an order.
 	postponeReasons     map[string]string
@@ -128,8 +128,9 @@ func (m *Manager) loadRecords(context.Context) error {
 	}
 	m.loadErr.Store(nil)
 	m.requestServedCertificates()
-	// If the disk had records, hand their certificates to the daemon, and let its builds proceed. If it had none, the builds keep waiting,
-	// because the other hosts or the cluster may have certificates. The scheduler ends that wait.
+	// The daemon's builds wait for markRestored, so that they do not lack a certificate that already exists. If the disk had records, publish
+	// their certificates and end that wait. If it had none, the other hosts or the cluster may still have some, so the scheduler ends the wait
+	// after it has asked them.
 	if len(m.store.All()) > 0 {
 		m.publish()
 		m.overlay.markRestored()
@@ -137,9 +138,11 @@ func (m *Manager) loadRecords(context.Context) error {
 	return nil
 }
 
-// requestServedCertificates keeps the served certificates renewed until the first build. Suppose that the daemon restarts while the API
-// server is unreachable, and that this lasts for weeks. The proxy keeps serving its old configuration, but there is no build to say
-// which names need a certificate. So we take them from the proxy. A stored certificate that it does not serve is left to expire.
+// requestServedCertificates fills m.wanted before the first build, with the names whose certificates the proxy is serving.
+//
+// Suppose that the daemon restarts while the API server is unreachable, and that the outage lasts for weeks. There is no build to say which
+// names need a certificate, but the proxy keeps serving its old configuration, so those certificates must still be renewed. A stored
+// certificate that the proxy does not serve is left to expire.
 func (m *Manager) requestServedCertificates() {
 	if m.cfg.Served == nil {
 		return
@@ -147,6 +150,7 @@ func (m *Manager) requestServedCertificates() {
 	var orders []claim.Order
 	for _, name := range slices.Sorted(slices.Values(m.cfg.Served())) {
 		if r := m.store.Get(name); r.Leaf() != nil { // the record has a certificate
+			// The object that asked for the name is unknown. The record remembers its namespace, which the quotas per namespace need.
 			orders = append(orders, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: r.State.Namespace}})
 		}
 	}

@@ -75,7 +75,7 @@ func (c *challenges) syncTokens(ctx context.Context) error {
 type sharedSolver struct {
 	*Manager
 	name string // the domain name that is being validated
-	// replicationErr names a host that did not get the challenge. The order continues, because the CA may not contact that host.
+	// replicationErr is set if some host cannot respond to the challenge. The order continues, because the CA may contact another host.
 	replicationErr error
 }
 
@@ -88,15 +88,16 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 	}
 	r, err := s.editRecord(ctx, s.name, func(r *replica.Record) error {
 		r.State.Challenge = replica.Challenge{Type: c.Type, Token: c.Token, KeyAuthorization: c.KeyAuthorization}
-		return s.checkOwnLock(r) // fails if this host no longer owns the order
+		return s.checkOwnLock(r) // cancels the edit if this host no longer holds the lock for ordering the name
 	})
 	// A nil record means that the edit itself has failed. With a record, err only says that another host was not reached.
 	if r == nil {
 		return err
 	}
 	s.replicationErr = err
-	// The other hosts get the record in up to two ways: through a direct channel (cfg.Group), and through a Kubernetes Secret (cfg.Cluster).
-	// Only the channel confirms the delivery. Without it, give the other hosts a moment to see the Secret before the CA validates.
+	// editRecord has sent the record through the direct channel between the hosts (cfg.Group), if there is one, and has waited for their
+	// confirmation. If the hosts share records only through Kubernetes Secrets (cfg.Cluster), nothing confirms the delivery. So give them a
+	// moment to see the Secret before the CA validates.
 	hasGroupChannel := s.cfg.Group != nil
 	sharesThroughSecrets := s.cfg.Cluster != nil
 	if sharesThroughSecrets && !hasGroupChannel {

@@ -34,10 +34,12 @@ type request struct {
 	Put json.RawMessage `json:"put,omitempty"`
 }
 
+// groupResponse is the response to a request. Only the fields that the request asks for are set.
 type groupResponse struct {
 	// RecordsDigest is a hash of all records.
 	RecordsDigest string `json:"records,omitempty"`
-	// WantsDigest is a hash of the CA's URL and of the domain names that need a certificate. It is "" while the host cannot order.
+	// WantsDigest is a hash of the CA's URL and of the domain names that need a certificate. Hosts compare it to choose the leader. It is ""
+	// while the host cannot order.
 	WantsDigest string `json:"wants,omitempty"`
 	// List has pairs of record name and digest. It is empty after the last page.
 	List   [][2]string     `json:"list,omitempty"`
@@ -110,9 +112,9 @@ func (m *Manager) wantsDigest() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
-		// This host has not read the Kubernetes objects yet, so it only renews its existing certificates, and would not notice a new name. A
-		// member that has read the objects must therefore not accept this host as its leader for long (see isLeader). The extra text ensures
-		// that, by making the two digests differ even if both hosts want the same names.
+		// This host has not read the Kubernetes objects yet. It only renews its existing certificates and would miss a new name, so it would be a
+		// bad leader. The extra text makes its digest differ from that of every member that has read the objects. Those members then stop
+		// deferring to this host after memberGracePeriod.
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
@@ -156,7 +158,8 @@ func (m *Manager) checkRecordsLoaded() error {
 // errStarting is a normal, temporary state, so the status does not show it as a fault.
 var errStarting = errors.New("it is starting")
 
-// memberGracePeriod is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
+// memberGracePeriod is how long a host defers to a member whose WantsDigest differs from its own, for example because that member is still
+// starting. After that time, the host orders by itself.
 const memberGracePeriod = time.Minute
 
 // memberTimeout is how long a member may fail to respond before its work is taken over. It covers short overloads and restarts.
@@ -257,8 +260,8 @@ func (g *groupView) pollMember(ctx context.Context, host string, m *member, want
 		return err
 	}
 	ownDigest := digestOf(g.store)
-	// If this host's records are the newer ones, a pull changes nothing, and the digests keep differing. To avoid repeating such a pull,
-	// remember the pair of digests for which it was made.
+	// A pull only fetches. If this host has the newer records, the digests still differ afterwards, and every poll would pull again in vain.
+	// So remember both digests, and pull again only after one of them has changed.
 	bothDigests := response.RecordsDigest + ownDigest
 	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
@@ -317,8 +320,8 @@ func (g *groupView) hasJoined() bool {
 	return g.Group == nil || time.Since(g.startedAt) > joinTimeout
 }
 
-// isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
-// wanted other certificates for longer than memberGracePeriod.
+// isLeader reports whether this host should order. The leader is the reachable host whose name sorts first. A member is passed over if its
+// WantsDigest has differed from ours for longer than memberGracePeriod, because it would not order what this host needs.
 func (g *groupView) isLeader() bool {
 	for host, m := range g.members {
 		if host < g.host && m.reachable && time.Since(m.lastWantedSame) < memberGracePeriod {
@@ -343,8 +346,8 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of the host orderedBy, which ordered a
-// certificate certificateAge ago. The caller has found that this order used another CA than this host does.
+// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of the host orderedBy. It is called if
+// orderedBy has placed an order, certificateAge ago, at another CA than the one that this host uses.
 //
 // While an administrator changes acme.ca host by host, two hosts must not keep replacing each other's certificates. So only the host with
 // the newer setting may replace a certificate from another CA.
@@ -355,6 +358,6 @@ func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Dura
 	if m := g.members[orderedBy]; m != nil && m.wantsSameCertificates {
 		return true // The other host has since switched to our CA, because wantsSameCertificates compares the CA too.
 	}
-	// If we have started after the certificate was ordered, we have also read our setting after that.
+	// The setting is read when the daemon starts. If this daemon has started after the order, its setting is taken to be the newer one.
 	return time.Since(g.startedAt) < certificateAge
 }

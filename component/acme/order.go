@@ -16,9 +16,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all gateway hosts. The
-// host edge1 locks the record by setting State.LockHolder to "edge1", then talks to the CA, and finally stores the certificate or the
-// failure.
+// This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all edge hosts. The
+// ordering host locks the record by writing its own name into State.LockHolder. It then talks to the CA, and finally stores the certificate
+// or the failure.
 
 // orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
 const orderTimeout = 5 * time.Minute
@@ -57,8 +57,9 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	if !locked {
 		return
 	}
-	issued, outcome := m.obtain(ctx, r)  // outcome has the type failure, but the order has failed only if outcome.err is set
-	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
+	// outcome always holds diagnostics. Despite its type, failure, the order has failed only if outcome.err is set.
+	issued, outcome := m.obtain(ctx, r)
+	gotCertificate := issued.Number != 0 // Number is 0 only in an empty Issued.
 	interrupted := ctx.Err() != nil && !gotCertificate
 	takenOver := errors.Is(outcome.err, errLockedByOther)
 	if interrupted || takenOver { // Neither counts as a failure of the order.
@@ -106,8 +107,8 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 		m.storeCertificate(r, issued)
 		return nil
 	})
-	if r == nil { // The edit has failed. If only its replication had failed, editRecord would have returned the record.
-		if outcome.err == nil { // The store has rejected the CA's certificate as unusable, so the order has failed after all.
+	if r == nil { // The local edit has failed. After a mere replication error, editRecord would have returned the record.
+		if outcome.err == nil { // The store has rejected the CA's certificate as unusable. Record that as the order's failure.
 			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
@@ -138,8 +139,8 @@ func (m *Manager) recordSuccess(r *replica.Record) {
 	}
 }
 
-// recordFailure stores why an order has failed, and when to retry. RetryAt follows the backoff. EarliestRetry is the earliest time
-// that the CA's rate limits allow, even if the backoff is cut short.
+// recordFailure stores why an order has failed, and two times. RetryAt is when the backoff ends. The backoff may be cut short later, for
+// example after a change in DNS, but never to before EarliestRetry, which follows from the CA's rate limits.
 func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state := &r.State
 	now := m.ca.now()
@@ -150,8 +151,8 @@ func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state.FailedWith = outcome.circumstances
 	state.FailedWith.CABusy = outcome.kind() == kindUnavailable || outcome.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(outcome.retryAfter)
-	// CAs limit failed validations with a token bucket. We keep our own copy of that bucket, whose only state is the time at which it will be
-	// full again (ValidationsFullAt). Take a token for this failure, and allow no retry until the bucket has another token.
+	// CAs limit failed validations with a token bucket, and the record tracks a copy of that bucket. Its only state is ValidationsFullAt, the
+	// time at which it will be full again. Take a token for this failure, and allow no retry until the bucket has another token.
 	if outcome.isValidationFailure() {
 		bucket := failedValidations() // the bucket's size and rate
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
@@ -193,7 +194,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &outcome)
 		outcome.replicationErr = solver.replicationErr
 	}
-	outcome.err = m.recheckAccount(ctx, outcome) // drops the cached account if it may be the cause
+	outcome.err = m.recheckAccount(ctx, outcome) // keeps the error, unless a closed account turns out to be its cause
 	if outcome.kind() == kindUnavailable {
 		m.ca.suspendUntilProbed() // hold all orders back until the CA responds again
 	}
@@ -234,7 +235,7 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	directory, _ := client.GetDirectory(ctx)
 	supportsARI := directory.RenewalInfo != ""
 	issuedBySameCA := r.Issued.CA == m.cfg.Directory() // A CA is identified by the URL of its directory.
-	// If the last order has failed, the field Replaces may have been the cause, so leave it out then.
+	// Replaces is the field that names the old certificate. It may have caused the previous order to fail, so leave it out after a failure.
 	if supportsARI && issuedBySameCA && r.State.Failure == "" {
 		order.Replaces = r.Leaf()
 	}

@@ -20,13 +20,14 @@ type overlay struct {
 	*layers.Notifier // Its method Notify wakes the reconcile loop.
 
 	mu       sync.Mutex         // guards the fields below
-	issued   []*snapshot.Secret // sorted
+	issued   []*snapshot.Secret // the synthetic Secrets, sorted
 	problems []problem.Problem
-	// restoring is set while a host without stored certificates fetches them from other hosts or from the cluster. The loop waits during
-	// that time, because it would otherwise remove certificates that the proxy is still serving.
+	// restoring is set from the daemon's start until the stored certificates are loaded: from disk, or else from other hosts or the cluster.
+	// Over reports an incomplete result during that time, so the loop waits. Otherwise it would remove certificates that the proxy is still
+	// serving.
 	restoring bool
-	// merged caches the result of Over: the Secrets of the last base snapshot (baseSecrets), with issued inserted. It is nil after issued has
-	// changed. The cache pays off because most snapshots change only endpoints.
+	// merged is the list of Secrets that Over has last returned, and baseSecrets is the list from which it was made. Most snapshots change
+	// only endpoints, so merged can usually be reused. It is set to nil when issued changes.
 	baseSecrets, merged []*snapshot.Secret
 }
 
@@ -63,8 +64,8 @@ func secretsOf(records []*replica.Record) []*snapshot.Secret {
 	return issued
 }
 
-// withSecrets returns a copy of s with the sorted Secrets of issued inserted into its sorted list. All of them are in a namespace that no
-// other Secret has, so they can be inserted as one block.
+// withSecrets returns a copy of s that also has the Secrets in issued. Both lists are sorted by namespace and name. The issued Secrets have
+// a pseudo-namespace of their own, so they can be inserted as one block.
 func withSecrets(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
 	if len(issued) == 0 {
 		return s
@@ -112,8 +113,8 @@ func (m *Manager) Problems() []problem.Problem {
 	return m.overlay.problems
 }
 
-// publish updates the overlay, and notifies the reconcile loop of changes. An unchanged Secret keeps its pointer, because changes are
-// detected by comparing pointers.
+// publish copies the current certificates and problems into the overlay, and notifies the reconcile loop of changes. It reuses the Secret
+// of an unchanged certificate, because changes are detected by comparing pointers.
 func (m *Manager) publish() {
 	o := &m.overlay
 	problems := m.findProblems()

@@ -8,8 +8,8 @@ import (
 	"headgate/config"
 )
 
-// These constants limit concurrent ACME orders. Orders are divided into classes, called lanes, and each lane has its own limits. One
-// namespace may use at most half of each limit.
+// These constants limit concurrent ACME orders. Each applies separately to each lane, which is a class of orders, such as the DNS-01 orders
+// that have failed before. One namespace may use at most half of each limit.
 const (
 	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just
 	// waiting for the CA or for DNS, which can take up to an hour.
@@ -111,19 +111,19 @@ func (s *scheduler) admit(c candidate) bool {
 		namespace: c.namespace,
 		started:   time.Now(),
 	}
-	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. A mutex on this host would not be
-	// enough, because the other order may run on another host. isBeingOrdered covers all hosts.
+	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. isBeingOrdered also sees the orders
+	// of other hosts, which a local mutex would miss.
 	twin := nameSharingTXTRecord(c.Name) // the other name of such a pair
 	sharesTXTRecord := next.lane.usesDNS01 && s.challengeFor(twin) == config.DNS01
 	if sharesTXTRecord && s.isBeingOrdered(s.store.Get(twin)) {
 		return false
 	}
 	now := s.ca.now()
-	// With Let's Encrypt, each retry of a failing name needs a token from a token bucket, so that such retries cannot use up the account's
-	// order limit. A retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
+	// With Let's Encrypt, retries of failing names could use up the account's limit on orders. So each retry needs a token from a token
+	// bucket. A retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
 	//
-	// scheduledRetries() describes the bucket's size and rate. The bucket's only state is s.retriesFullAt, the time at which it will be full
-	// again. From that time, nextToken computes when a token is available.
+	// scheduledRetries() gives the bucket's size and rate. Its only state is s.retriesFullAt, the time at which it will be full again.
+	// nextToken computes from that when a token is available, and spend takes one.
 	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
 	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false

@@ -17,8 +17,10 @@ import (
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
 // A candidate is a hostname that is due to be ordered. Its prospect says how likely the order is to succeed. From best to worst, the
-// prospects are likelyToSucceed, dnsPointsElsewhere and failedBefore. When a quota is checked for a candidate, only orders with the same or
-// a better prospect count. For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
+// prospects are likelyToSucceed, dnsPointsElsewhere and failedBefore.
+//
+// Names that keep failing must not block names that would succeed. So a candidate competes only with orders of the same or a better
+// prospect. For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
 
 const (
 	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
@@ -104,8 +106,8 @@ func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
 	return !r.State.IsRenewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
-// denyReason returns why the namespace may not order the name, or "" if it may. Two conditions must hold. The namespace's names with the
-// same or a better prospect must be below the limit. And all its names together must be below twice the limit.
+// denyReason returns why the namespace may not order the name, or "" if it may. The limit applies to the namespace's recent orders with the
+// same or a better prospect. Orders with worse prospects come on top of those, so the total has a second limit, which is twice as high.
 func (n namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
 	if isRenewal || n.hasRecentFirstOrder(c.Record) { // a renewal is exempt, and a retry has been counted before
@@ -128,18 +130,22 @@ func (n namespaceQuota) add(c candidate) int {
 	if !n.hasRecentFirstOrder(c.Record) {
 		incrementProspectCount(n.used, c.namespace, c.prospect)
 	}
-	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1) // at least 1, to stay behind the renewals
+	// A retry was not counted above, so the count may be 0. That place is for renewals.
+	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
 }
 
 // domainQuota divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
+//
+// The CA enforces that limit with one token bucket per domain. Each new certificate takes a token, and the tokens come back evenly over a
+// week. The whole state of a bucket is the time at which it will be full again.
 type domainQuota struct {
 	limit rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
 	now   time.Time
 	isNew func(*replica.Record) bool // whether the name's next certificate costs a token; see isNewToCA
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
-	// issued counts the new certificates of the last week. ordersByDomain and ordersByNamespace count the orders that are running, or that
-	// were admitted in this round.
+	// issued counts the new certificates of the last week. ordersByDomain counts the orders that are running, or that were admitted in this
+	// round. ordersByNamespace splits those counts by namespace.
 	issued            map[domainAndNamespace]int
 	ordersByDomain    map[string]prospectCounts
 	ordersByNamespace map[domainAndNamespace]prospectCounts
@@ -182,7 +188,7 @@ func (s *scheduler) newDomainQuota(now time.Time) domainQuota {
 			issued = append(issued, r)
 		}
 	}
-	// Replay the first certificates of all names in chronological order, to reconstruct the CA's token buckets.
+	// Reconstruct the CA's token buckets, by taking one token for each name's first certificate, in chronological order.
 	slices.SortFunc(issued, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
 	for _, r := range issued {
 		domain := registeredDomain(r.Name)
@@ -206,12 +212,12 @@ func (d domainQuota) denyReason(c candidate) string {
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}
-	// Each certificate costs one token. Orders that are running or admitted count as if they had succeeded.
+	// spent is the number of tokens that are missing from the bucket. An order that is running or admitted takes one more in advance.
 	spent := d.limit.missingTokens(d.fullAt[domain], d.now)
 	free := d.limit.capacity - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
-	// Tokens come back over time. If the namespace got 30 certificates this week, but only 10 tokens are still missing, it is charged 10.
+	// Charge the namespace only for tokens that have not come back. If it got 30 certificates this week, but spent is 10, it is charged 10.
 	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
-	leftByOthers := usedByNamespace + free
+	leftByOthers := usedByNamespace + free  // what this namespace could get if it took everything
 	if usedByNamespace*5 < leftByOthers*4 { // less than four fifths
 		return ""
 	}

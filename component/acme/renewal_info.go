@@ -24,17 +24,14 @@ type renewalPoll struct {
 	next   time.Time
 }
 
-// fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. current has the records whose
-// certificates are not due for renewal yet. It skips certificates from another CA, and names whose order is in progress.
-//
-// A replica.Record holds the data of one hostname, and is copied to all gateway hosts. Issued is its current certificate, and
-// State.LockHolder names the gateway host that is ordering a new certificate, or is "" if none is.
+// fetchRenewalInfo asks the CA in the background when to renew the certificates in current, one at a time. current has one record for each
+// hostname whose certificate (r.Issued) is not due for renewal yet.
 func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
 	// Only one polling goroutine runs at a time. It owns renewalPolls while pollingARI is set, so the map needs no lock.
 	if s.pollingARI.Load() {
 		return
 	}
-	// Rebuild the map, so that it keeps only the future polls of current certificates.
+	// Sort out the certificates whose next poll is due. Rebuilding the map also drops the entries of names and certificates that are gone.
 	var due []*replica.Record
 	previousPolls := s.renewalPolls
 	s.renewalPolls = make(map[string]renewalPoll, len(current))
@@ -42,7 +39,7 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 		poll := previousPolls[r.Name]
 		if poll.number == r.Issued.Number && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
-		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" {
+		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" { // the configured CA has issued it, and no host is replacing it
 			due = append(due, r)
 		}
 	}
@@ -87,8 +84,9 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		if wasReplaced || isBeingReplaced {
 			return errSkipEdit
 		}
-		// This certificate may already have a renewal time. Keep that time if the administrator has forced it, or if it lies within the CA's
-		// window. Otherwise each poll would pick a new random time.
+		// If this certificate already has a renewal time, keep that time in three cases. The administrator has forced it. Or it lies within the
+		// CA's window, so replacing it would only pick another random time at each poll. Or it would not change, which happens if both times are
+		// the deadline.
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)

@@ -26,7 +26,7 @@ const (
 	maxSpeculativeRetries = 3
 )
 
-// earlyRetries counts a name's early retries, for maxEarlyRetries and maxSpeculativeRetries.
+// earlyRetries counts a name's early retries. all is limited by maxEarlyRetries, and speculative by maxSpeculativeRetries.
 type earlyRetries struct{ all, speculative int }
 
 // retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
@@ -43,16 +43,16 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		if settings.hash == "" { // compute this only when needed, because it reads file metadata
 			settings = s.currentSettings()
 		}
-		failedWith := r.State.FailedWith // the settings and DNS addresses at the time of the failure
-		lookup, isKnown := s.addresses.latest(r.Name)
-		// The current DNS addresses can be compared with those at the failure only if the lookup is newer than the failed order, and if
-		// FailedWith is set. An empty SettingsHash shows that it is not: a host that runs release 0.3 drops FailedWith from the record.
+		failedWith := r.State.FailedWith              // the settings and DNS addresses at the time of the failure
+		lookup, isKnown := s.addresses.latest(r.Name) // the latest DNS lookup of the name
+		// Comparing the DNS addresses needs a lookup that is newer than the failed order. It also needs failedWith, which is empty if a host with
+		// release 0.3 has written the record. An empty SettingsHash reveals that.
 		canCompare := isKnown && failedWith.SettingsHash != "" && lookup.at.After(r.State.Started)
 		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.AddressesHash
-		// Different settings justify a retry only if this host got them after the failure. Otherwise the failure came from another host with
-		// different settings, and the two hosts would keep retrying each other's failures.
+		// Settings that differ from those of the failed order justify a retry only if this host got them after that order. Otherwise the order
+		// came from another host with other settings, and the two hosts would keep retrying each other's failures.
 		//
-		// Ages are compared instead of times, because settings.since is on this host's clock, while now and the order's start are on the CA's.
+		// settings.since is on this host's clock, while now and Started are on the CA's. So compare ages instead of times.
 		settingsAge := time.Since(settings.since)
 		failedOrderAge := now.Sub(r.State.Started)
 		settingsAreNewer := settingsAge < failedOrderAge

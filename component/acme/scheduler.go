@@ -22,8 +22,9 @@ const (
 
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
 //
-// Each domain name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only one host, the
-// leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.LockHolder to "edge1".
+// Each domain name has a record with its certificate and its order state, which is replicated to all edge hosts. Only one host, the leader,
+// starts orders. It first locks the record, so that no other host orders the same name. For example, edge1 sets State.LockHolder to "edge1"
+// in the record of shop.example.com.
 // A record's Leaf method returns its parsed certificate, or nil if it has none yet.
 //
 // The embedded Manager provides the records (s.store), the other hosts (s.group), and the certificate authority (s.ca).
@@ -61,8 +62,8 @@ func (s *scheduler) runRound(ctx context.Context) {
 	if time.Since(s.lastSync) >= pollPeriod {
 		s.syncRecords(ctx)
 	}
-	restored := s.hasRestoredRecords() // whether the stored certificates have all been loaded since the daemon's start
-	// publish hands the certificates to the daemon. It is deferred so that it runs after the deferred s.mu.Unlock at the end of this function.
+	restored := s.hasRestoredRecords()
+	// At the end of the round, hand the certificates to the daemon. This is deferred first, so that it runs after s.mu has been unlocked.
 	defer func() {
 		s.publish()
 		if restored {
@@ -78,7 +79,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	postponed := map[string]string{} // for each name that is due but must wait, the reason
 	// applyQuotas adds the names that exceed a quota to postponed, and returns the rest.
 	admitted := s.applyQuotas(due, now, postponed)
-	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // Waiting for the start is not worth reporting.
+	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // errStarting is normal just after a start, so it is not reported.
 		for _, c := range admitted {
 			postponed[c.Name] = cannotOrderErr.Error()
 		}
@@ -99,7 +100,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 // classifyWanted divides the sorted names that Kubernetes objects ask for into three lists, which overlap:
 //   - due: the names that should be ordered now.
 //   - notDue: the other names that have a certificate.
-//   - waiting: the names that are due, are being ordered, or have failed.
+//   - waiting: the names that wait for a certificate, because they are due, are being ordered, or have failed.
 func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []candidate, notDue, waiting []*replica.Record) {
 	for i, order := range wanted {
 		if i > 0 && order.Name == wanted[i-1].Name { // several objects may want the same name
@@ -123,7 +124,7 @@ func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []c
 // hasRestoredRecords reports whether the list of certificates is complete after a start: the records of the other hosts and of the
 // cluster have been read, or the wait for them has timed out.
 func (s *scheduler) hasRestoredRecords() bool {
-	if !s.group.hasJoined() {
+	if !s.group.hasJoined() { // no other host has responded yet, and the wait for one has not timed out
 		return false
 	}
 	stillLoading := errors.Is(s.checkRecordsLoaded(), errStarting)
@@ -150,14 +151,15 @@ func (s *scheduler) releaseStaleLocks() {
 
 // syncRecords removes obsolete records, and syncs the rest with the other hosts and with their copies in the cluster.
 func (s *scheduler) syncRecords(ctx context.Context) {
-	if s.ca.availabilityError() == nil { // only with the CA's time, because a wrong local clock could delete valid certificates
+	// Remove records only while the CA is available, because only then is its time known. A wrong local clock could delete valid certificates.
+	if s.ca.availabilityError() == nil {
 		now := s.ca.now()
 		if err := s.store.Expire(func(r *replica.Record) bool { return isObsolete(r, now) }); err != nil {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
-	// wantsDigest is a hash of the names for which this host needs certificates. poll compares it with the hashes of the other hosts, because
-	// a host follows only a leader that wants the same names.
+	// wantsDigest is a hash of the names for which this host needs certificates. poll compares it with the hashes of the other hosts. A host
+	// that keeps wanting different names is not accepted as the leader, because it would not order this host's certificates.
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.clusterWriteErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
@@ -168,8 +170,8 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 	s.lastSync = time.Now()
 }
 
-// isObsolete reports whether a record can be deleted: it is not an account, has no recent order and no pending retry, and its
-// certificate, if it has one, expired long ago.
+// isObsolete reports whether a record can be deleted: it has no recent order and no pending retry, and its certificate, if it has one,
+// expired long ago. The record that holds the key of the ACME account is never obsolete.
 func isObsolete(r *replica.Record, now time.Time) bool {
 	if strings.HasPrefix(r.Name, accountPrefix) {
 		return false
@@ -208,10 +210,10 @@ func (s *scheduler) findFaults() (faults []string) {
 	return faults
 }
 
-// renewalTime returns when to replace the certificate of a record. That is State.RenewAt if a time has been stored for this certificate,
-// and otherwise after two thirds of the certificate's lifetime.
+// renewalTime returns when to replace the certificate of a record. By default, that is after two thirds of the certificate's lifetime. A
+// time in State.RenewAt overrides the default. It comes from the CA's advice (ARI), or from a forced renewal.
 func renewalTime(r *replica.Record) time.Time {
-	// Issued.Number identifies the current certificate, and RenewFor is the number of the certificate for which RenewAt was stored.
+	// RenewAt may be left over from an earlier certificate. It counts only if RenewFor has the number of the current one.
 	if r.State.RenewFor == r.Issued.Number {
 		return r.State.RenewAt
 	}
@@ -240,9 +242,9 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	// After a change of the configured CA, replace the certificate at once. But do so only if this host's CA setting is newer than that of the
-	// host that ordered the certificate (Issued.By). Otherwise two hosts with different settings would keep replacing each other's
-	// certificates.
+	// After a change of the configured CA, replace the certificate at once. During a rollout of that change, however, two hosts have different
+	// settings, and would keep replacing each other's certificates. So this host replaces the certificate only if its own setting is newer
+	// than that of Issued.By, the host that ordered it.
 	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
 		return true
 	}
@@ -267,8 +269,8 @@ func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
-	// The order has failed at another CA than the one that this host uses. If the administrator has switched CAs since, the backoff ends
-	// early. But this host may be the one with the outdated setting, so compare it with the host that recorded the failure (State.Writer).
+	// The order has failed at a CA that this host does not use. Either the administrator has switched CAs since, which ends the backoff, or
+	// this host's setting is the outdated one. To tell which, compare it with the setting of State.Writer, the host that recorded the failure.
 	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
 }
 

@@ -15,9 +15,9 @@ import (
 	"headgate/gateway/pki"
 )
 
-// Each host name has a replica.Record, which all gateway hosts share. r.Issued is its certificate, r.Leaf() is the parsed certificate
-// or nil, and r.State describes the latest order. A CA is identified by the URL of its ACME directory, so m.cfg.Directory() stands for
-// the configured CA. m.wanted lists the names that Kubernetes objects ask for, sorted by name.
+// Each host name has a replica.Record, called r in this file, which all edge hosts share. r.Issued is its certificate, r.Leaf() is the
+// parsed certificate or nil, and r.State describes the latest order. A CA is identified by the URL of its ACME directory, so
+// m.cfg.Directory() stands for the configured CA.
 
 // Managed is the status of a host name whose certificate ACME provides.
 type Managed struct {
@@ -51,13 +51,13 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
 // The caller holds m.mu.
 func (m *Manager) blockingReason(r *replica.Record) string {
-	// If a staging (test) CA is configured, a trusted certificate is kept instead of being replaced by an untrusted one.
-	// Nothing renews it then, which becomes a problem once it is due.
+	// A staging (test) CA issues untrusted certificates. If one is configured and the name already has a trusted certificate, headgate keeps
+	// the trusted one. Nothing can renew it then, which is reported as soon as its renewal is due.
 	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
-	// postponeReasons holds the reason why this host delays an order, such as a quota.
-	if r.State.FailedCA != m.cfg.Directory() { // there is no failure, or it happened at another CA
+	// postponeReasons says why this host delays an order, for example because of a quota. That reason takes precedence over a failure.
+	if r.State.FailedCA != m.cfg.Directory() { // no order has failed, or it has failed at another CA
 		return m.postponeReasons[r.Name]
 	}
 	return cmp.Or(m.postponeReasons[r.Name], r.State.Failure)
@@ -70,7 +70,7 @@ func (m *Manager) List() (list []Managed) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, order := range m.wanted {
+	for _, order := range m.wanted { // the names that Kubernetes objects ask for, sorted
 		if len(list) == 0 || list[len(list)-1].Name != string(order.Name) { // several objects may want the same name
 			list = append(list, m.describe(order))
 		}
@@ -81,7 +81,7 @@ func (m *Manager) List() (list []Managed) {
 func (m *Manager) describe(order claim.Order) Managed {
 	r := m.store.Get(string(order.Name))
 	status := Managed{Name: r.Name, State: Pending, Error: m.blockingReason(r)}
-	if m.hasBuildResult {
+	if m.hasBuildResult { // the objects are known only after the daemon's first build of the proxy's configuration
 		status.Object = order.Object.String()
 	}
 	// If the error is the failure of an order, append the private link that the CA may have sent with it, for example to unpause the account.
@@ -94,8 +94,8 @@ func (m *Manager) describe(order claim.Order) Managed {
 		status.NotAfter = leaf.NotAfter
 		status.NextOrder = renewalTime(r)
 		status.Imported = r.Issued.CA == replica.Imported
-		if m.keptDespiteStaging(r) { // a staging CA's certificate was discarded in favour of the trusted one
-			status.NextOrder = r.State.RetryAt
+		if m.keptDespiteStaging(r) { // see blockingReason
+			status.NextOrder = r.State.RetryAt // in this state, RetryAt is the expiry of the trusted certificate
 			status.Note = stagingNote
 		} else if m.comesFromOtherCA(r) {
 			status.NextOrder = leaf.NotBefore // a time in the past, because the replacement is due at once
@@ -134,10 +134,10 @@ func (m *Manager) forceRenewal(ctx context.Context, name string) error {
 		markForRenewal(r, m.ca.now())
 		return nil
 	})
-	if r == nil { // the edit itself has failed
+	if r == nil { // editRecord could not change the local record
 		return err
 	}
-	return nil // a replication error is harmless, because other hosts fetch missed changes
+	return nil // err can only mean that another host has missed the change, and that host fetches it later
 }
 
 // RevocationReasons maps the names of the supported reasons to their codes (RFC 5280 section 5.3.1).
@@ -208,7 +208,7 @@ func (m *Manager) revokeWithAccountKey(ctx context.Context, r *replica.Record, r
 	if isRevoked(err) {
 		return nil
 	}
-	// The account may be the cause, so look it up again to report the real error.
+	// The CA may have refused because it has closed the account. recheckAccount finds that out, and returns the more precise error.
 	failed := failure{err: err}
 	failed.err = m.recheckAccount(ctx, failed)
 	if failed.kind() == acme.ProblemTypeUnauthorized {

@@ -27,9 +27,11 @@ const (
 	clockSkew = 24 * time.Hour
 )
 
-// Keys are the credentials of the admission webhook. All gateway hosts share them, and the webhook's registration in the cluster is
-// derived from them. There are three generations, so that a rotation needs no coordination: a host and an API server that are one
-// rotation apart still accept each other.
+// Keys are the credentials of the admission webhook. All edge hosts share them. The webhook's registration, which tells the API server how
+// to call the webhook, is derived from them.
+//
+// Each side presents its Current generation, but accepts all three. So a rotation needs no coordination. For example, a host that has
+// already rotated presents a certificate from what the API server still knows as the Next CA, and is trusted.
 type Keys struct {
 	// Address is the host:port at which the API server calls the webhook.
 	Address  string     `json:"Address"`
@@ -38,8 +40,8 @@ type Keys struct {
 	Next     Generation `json:"Next"`
 }
 
-// Generation is a CA, which authenticates the hosts, and a secret URL path, which authenticates the API server. The registration uses
-// the Current path and trusts all three CAs. Hosts sign with the Current CA and accept all three paths.
+// Generation is a CA and a secret URL path. The API server trusts a host whose certificate the CA has signed. A host trusts a caller that
+// requests the secret path.
 type Generation struct {
 	Certificate []byte `json:"Certificate"` // DER
 	Key         []byte `json:"Key"`         // DER

@@ -27,9 +27,10 @@ const (
 	maxLines = 10
 )
 
-// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that Ingress
-// gets a warning that starts with ProbeResponse, such as "headgate: the webhook answers at 192.0.2.1:8443". The address is the one that the
-// API server has called, so the command can tell whether the API server has picked up a changed ValidatingWebhookConfiguration.
+// `headgate webhook status` tests the webhook with a probe: a dry run of an Ingress named ProbeName, in any class and namespace. The
+// webhook responds with a warning that starts with ProbeResponse, such as "headgate: the webhook answers at 192.0.2.1:8443". That is the
+// address which the API server has called. The command can thus tell whether the API server has picked up a changed
+// ValidatingWebhookConfiguration.
 //
 // If the webhook is unable to check an object, whether a probe or not, it returns a warning that starts with NotChecked.
 const (
@@ -116,8 +117,8 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// DecodeFromCluster takes the Go type to decode into from the Kind's field List. The request may use another API version than the
-		// default, such as v1beta1, so decode with a copy of the Kind that has the type of that version.
+		// DecodeFromCluster derives the Go type of the object from the Kind's field List, which is for the default API version. The request may
+		// use another version, such as v1beta1. So decode with a copy of the Kind whose List is for the request's version.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -138,7 +139,7 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 // describeProblems turns the verdict's problems into messages, with the same wording as the Kubernetes Events for them. kind and name
 // identify the object under review.
 func describeProblems(v admission.Verdict, kind, name string) (refusals, warnings []string) {
-	for _, unchecked := range v.Unchecked {
+	for _, unchecked := range v.Unchecked { // each says what could not be checked
 		warnings = append(warnings, "headgate: "+unchecked)
 	}
 	for _, p := range v.Problems {
@@ -156,7 +157,7 @@ func describeProblems(v admission.Verdict, kind, name string) (refusals, warning
 }
 
 // describeAccessChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
-// It hides which requests are exempt from another namespace's policy.
+// If a policy belongs to another namespace, the lines only say that "some requests" are exempt from it, and not which.
 func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	isOwnRouteWithPolicy := func(r *model.Route) bool {
 		isOwn := r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind

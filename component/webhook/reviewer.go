@@ -23,7 +23,7 @@ var (
 
 // Pass is the result of one pass of the daemon's reconcile loop: the objects, the build options, and the configuration built from them.
 type Pass struct {
-	// Options keeps the same pointer until the options or StrictPathTypes change, so comparing pointers detects both changes.
+	// Options points to a new value whenever the options or StrictPathTypes change. So one comparison of pointers detects both changes.
 	Options         *compose.Options
 	StrictPathTypes bool
 	Result          *compose.Result
@@ -32,10 +32,12 @@ type Pass struct {
 	Classless []snapshot.Key
 }
 
-// reviewer validates admission requests, one at a time. It does that with an admission.Validator, which builds the gateway's configuration
-// with the proposed change. A build only processes what has changed since the previous build. To keep reviews fast, the reviewer therefore
-// also builds in the background after each pass. The Validator is separate from the daemon's own builder, so the reconcile loop never waits
-// for a review.
+// reviewer validates admission requests, one at a time. Its admission.Validator builds the gateway's configuration with the proposed
+// change, to see which problems the change would cause. The Validator is separate from the daemon's own builder, so the reconcile loop
+// never waits for a review.
+//
+// A build only processes what has changed since the Validator's previous build. The reviewer therefore also builds in the background after
+// each pass, so that a review has little left to process.
 type reviewer struct {
 	config      *Config
 	lastPass    atomic.Pointer[Pass]
@@ -86,11 +88,11 @@ func (r *reviewer) rebuild(ctx context.Context, p *Pass) {
 	r.validator.Sync(ctx, r.state, time.Now())
 }
 
-// refreshObjects takes the newest objects from the watch. The objects of the last pass could be too old, because one "kubectl apply"
-// may create a Service and then its Ingress before the next pass.
+// refreshObjects updates r.state with the newest objects from the daemon's watch of the cluster. p.Objects could be too old: one "kubectl
+// apply" may create a Service and then its Ingress before the next pass.
 func (r *reviewer) refreshObjects(p *Pass) {
 	objects := *r.config.Objects()
-	// The DNS results for ExternalName Services and the list of classless Ingresses come from the last pass.
+	// The watch supplies neither the DNS results for ExternalName Services nor the list of classless Ingresses, so take those from the pass.
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
 	r.state.Objects = &objects

@@ -58,8 +58,10 @@ const (
 
 // Divide returns a verdict for each item, or nil if all items can be served. The items must be sorted from oldest to newest.
 //
-// If an owner exceeds its share, its newest items are closed. If even the placeholders for all its items exceed the share, some items are
-// omitted and the others are closed. No item of that owner is served then, because it could receive the requests for an omitted item.
+// If an owner exceeds its share, its items are served from the oldest on while they fit, and the others are closed. If even the
+// placeholders for all its items exceed the share, as many as fit are closed, and the others are omitted. No item of that owner is served
+// then, because it could get the requests that were meant for an omitted item. For example, a route for "/" would get those for an omitted
+// "/admin".
 func Divide(items []Item, capacity int64) []Verdict {
 	owners := map[string]*ownerBudget{}
 	for _, item := range items {
@@ -79,7 +81,7 @@ func Divide(items []Item, capacity int64) []Verdict {
 	if limit == Unlimited {
 		return nil
 	}
-	// If an owner's share can pay for closing all its items, reserve that cost first. The remainder pays for serving items.
+	// Each owner's share is limit. If that can pay for closing all its items, reserve that cost first. The remainder pays for serving items.
 	for _, budget := range owners {
 		budget.remaining = limit
 		if budget.closedSize <= limit {
@@ -104,7 +106,7 @@ func (o *ownerBudget) allocate(item Item, limit int64) Verdict {
 	if o.size <= limit {
 		return Served
 	}
-	// The cost of closing the item is already reserved, so serving it costs only the difference.
+	// Normally the choice is between serving and closing. The cost of closing is already reserved, so serving costs only the difference.
 	need := item.Size - item.ClosedSize
 	ifItFits := Served
 	otherwise := Closed

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// PathBeginning is a plain string prefix, so "/a" also matches "/ab". It is used only in the placeholder for an invalid rule
-// (Match.Vague), which rejects the requests that the rule may have been meant to match.
+// PathBeginning is a path type that compares plain text, so "/a" also matches "/ab". Users cannot choose it. If a rule's match is invalid,
+// headgate replaces the rule by a route that rejects all requests which the rule may have meant (Match.Vague). Only such routes use this
+// type.
 const PathBeginning PathType = "beginning"
 
 // Conditions are the method, headers and query that a request must have to match a route. Only Gateway API routes have conditions.
@@ -36,11 +37,11 @@ const (
 	ValuePresent ValueType = ""
 )
 
-// WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
-// For example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The proxy itself anchors the regex at the start.
+// WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text. For
+// example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The result needs no "^", because the proxy anchors every regex at the start.
 func WholeRegex(pattern string) string {
-	// A pattern needs no group if it has no top-level "|", and its syntax is simple enough for shapeOf to be sure of that. Omit the group
-	// then, because it would hide the pattern's literal prefix, which the router uses to skip regexes that cannot match.
+	// The group "(?:...)" makes `\z` apply to all alternatives. But it hides the pattern's literal prefix, which the router uses to skip
+	// regexes that cannot match. So leave the group out if shapeOf is sure that the pattern has no top-level "|".
 	if s := shapeOf(pattern); s.isSupported && !s.hasTopLevelAlternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
@@ -89,14 +90,15 @@ func (m Match) Equal(o Match) bool {
 	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
 }
 
-// Variant marks a route as one of several that split the traffic of one rule by weight. Such routes are adjacent in Host.Routes.
-// The zero value means that the rule has only this route.
+// Variant is set on the routes of a rule that splits its traffic by weight. For example, a rule that sends 90% to one backend and 10% to
+// another can become two adjacent routes in Host.Routes, with the variants {1, 90} and {2, 10}. The zero value means that the rule has only
+// one route.
 type Variant struct {
 	Number uint16 // from 1
 	Weight uint32 // with weight 0, only existing sticky sessions reach the route
 }
 
-// ContinuesRule reports whether the route is a further backend for the same rule and match as the previous route.
+// ContinuesRule reports whether the route is the second or a later variant of a rule, and so has the same match as the previous route.
 func (v Variant) ContinuesRule() bool { return v.Number > 1 }
 
 // String gives "prefix /shop" or "prefix /shop with method GET".
@@ -125,7 +127,8 @@ func (r *Route) RuleField() string {
 	return "spec.rules[" + strconv.Itoa(int(r.Rule)-1) + "]"
 }
 
-// Prefixes is a sorted list of path prefixes. Routes hold it by pointer, because nearly all of them have none.
+// Prefixes is the sorted list of path prefixes in Route.Yields. A route holds it by pointer to save memory, because nearly all routes have
+// no such list.
 type Prefixes []string
 
 // Size is an upper bound of the bytes that the list takes as JSON. The list may be nil.

@@ -47,20 +47,21 @@ type Gateways struct {
 
 // Port is one address and port with the listeners that share it.
 type Port struct {
-	// Address may be a wildcard address, such as 0.0.0.0:80. The Port then covers port 80 of every IPv4 address, with two exceptions: an
-	// address that has a separate Port with the number 80, and an address that is listed in Gateways.Addresses.
+	// Address may be a wildcard address, such as 0.0.0.0:80. The Port then covers port 80 of every IPv4 address, except those that have their
+	// own Port with that number, and those in Gateways.Addresses.
 	Address netip.AddrPort
 	Scheme  Scheme
 	// Shared is true if Ingresses are served on this port too. Their hosts take precedence.
 	Shared bool
 	// Listeners maps each listener's hostname to its ID. In a hostname such as *.example.com, the wildcard stands for one or more labels.
 	Listeners map[HostName]ListenerID
-	// Kept reserves hostnames for the listener whose route had them first, and overrides the usual precedence. For example, an HTTPRoute
-	// keeps shop.example.com when an Ingress for that name is created later. Only a more specific hostname beats a reserved one.
+	// Kept overrides the usual precedence, so that a hostname stays with the listener whose route had it first. For example, Ingresses
+	// normally win on a shared port, but an HTTPRoute keeps shop.example.com if an Ingress for that name is created later. Only a more
+	// specific hostname beats an entry of Kept.
 	Kept map[HostName]ListenerID `json:",omitempty"`
 }
 
-// PortListener is a listener of the protocol HTTP, HTTPS or TLS.
+// PortListener is a Gateway API listener of the protocol HTTP, HTTPS or TLS.
 type PortListener struct {
 	ID     ListenerID
 	Source Source

@@ -153,7 +153,8 @@ type HostName string
 // Host is everything served for one host name.
 type Host struct {
 	Name HostName
-	// Listener is set for a Gateway API host, whose routes match as Gateway API specifies. Other hosts match as in ingress-nginx.
+	// Listener is set for a Gateway API host, and names the Gateway's listener, not one of Model.Listeners. The routes of such a host match as
+	// the Gateway API specifies. Other hosts match as in ingress-nginx.
 	Listener ListenerID `json:",omitempty"`
 	// Class is set for a host of Ingresses that is served only on the addresses of that class.
 	Class ClassName `json:",omitempty"`
@@ -165,9 +166,9 @@ type Host struct {
 	HSTS bool
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
-	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress turns
-	// this on for the whole host. But a new Ingress must not take requests away from older Ingresses, so the routes of those may stay exact or
-	// prefix matches. PathMatch.Under then decides whether a regex route or a prefix route gets a request.
+	// Regex is true if the host has paths that are regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress applies
+	// to the whole host. One exception keeps a new Ingress from taking requests away from older ones: the routes of older Ingresses may stay
+	// exact or prefix matches. If both a regex route and a prefix route match a request, PathMatch.Under decides.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -191,9 +192,10 @@ const (
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under decides between a regex route and a prefix route on the same host. It is the literal text with which a regex begins, in lower
-	// case: "/shop/" for "/shop/[0-9]+". For request paths that start with this text, the regex outranks any shorter prefix route. So /shop/12
-	// goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, as in /shop.
+	// Under is set only on a regex route, and decides between it and a prefix route of the same host. It is the literal text with which the
+	// regex begins, in lower case: "/shop/" for "/shop/[0-9]+". For request paths that start with this text, the regex outranks any shorter
+	// prefix route. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, as in
+	// /shop.
 	Under string
 }
 
@@ -213,15 +215,15 @@ type Route struct {
 	Variant Variant `json:",omitzero"` // set if several routes split the traffic of one rule
 	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
-	// Invalid changes the status of a route that cannot be served (see Unavailable below) from 503 to 500. The Gateway API demands that
-	// if a backend or filter of the rule does not exist.
+	// Invalid makes a route that cannot be served respond with 500 instead of 503. The Gateway API demands that if a backend or filter of the
+	// rule does not exist.
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
 	// MustBuffer is set if a user has asked for request buffering. A body that does not fit on the disk is then refused, not streamed.
 	MustBuffer bool `json:",omitzero"`
-	// FixedTimeout is set if a user has chosen the read timeout of a Gateway API route. Otherwise the proxy extends that timeout to an hour
-	// for a streamed response, such as server-sent events, which it recognizes by the lack of a Content-Length.
+	// FixedTimeout is set if a user has chosen the read timeout of a Gateway API route. Without it, the proxy extends that timeout to an hour
+	// for a response that has no Content-Length, because that may be a stream such as server-sent events.
 	FixedTimeout bool     `json:",omitzero"`
 	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
 	// Filters run only if Profile.Steps is set, which adds the Lua phases for them to the route's nginx location.
@@ -249,12 +251,13 @@ type Route struct {
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
-	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, the route matches "/" on shop.test, but
-	// a policy delegates /blog to the namespace blog. That namespace's rules for /blog then take precedence over this route, even if they are
-	// written for the less specific hostname *.test.
+	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, this route matches "/" on shop.test, and
+	// a policy delegates /blog to the namespace blog. A rule of that namespace for /blog then wins over this route. It wins even if it is
+	// written for the hostname *.test, which would normally lose against shop.test.
 	Yields *Prefixes `json:",omitempty"`
-	// Closings describe requests that the route must reject, because another rule protects them. For example, a public route for "/"
-	// wins the hostname against an object that requires a login for /admin. The route must then reject /admin.
+	// Closings describe requests that the route must reject, because a rule that is not served would have protected them. For example, one
+	// object serves "/" to everyone, and another requires a login for /admin on the same hostname. If the second object loses the hostname to
+	// the first, the route for "/" must reject /admin.
 	Closings []Closing `json:",omitempty"`
 
 	// The remaining fields are not pushed. The daemon uses them to compare the access control of routes.
@@ -310,7 +313,7 @@ type Retry struct {
 	NonIdempotent bool `json:"NonIdempotent"`
 }
 
-// Inline is a simple action that the router applies itself, without an extra nginx location. Only the two types below implement it.
+// Inline is a simple action that the router applies itself, without an extra nginx location. RedirectHTTPS and RewritePath implement it.
 type Inline interface{ inline() }
 
 // RedirectHTTPS answers a request of scheme http with a redirect to https on the same host and URI.

@@ -24,7 +24,7 @@ type Profile struct {
 	BodyClass          BodyClass `json:"BodyClass"` // the size limit for request bodies of unknown length
 	// BodyBuffer is client_body_buffer_size in KiB; 0 means 8.
 	BodyBuffer uint16 `json:"BodyBuffer"`
-	// PeerHost sends Route.PeerHost to the backend instead of the request's Host header.
+	// PeerHost makes nginx send the text in Route.PeerHost as the Host header to the backend, instead of the client's Host header.
 	PeerHost bool    `json:"PeerHost"`
 	RetryOn  RetryOn `json:"RetryOn"` // proxy_next_upstream; 0 means RetryError|RetryTimeout
 	// BufferSize is proxy_buffer_size, and also the size of each of the proxy_buffers, in KiB. Read it with BufferKiB.
@@ -40,13 +40,13 @@ type Profile struct {
 	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC routes.
 	// There, a client may pause for as long as it waits for the backend.
 	BodyMinutes uint16 `json:"BodyMinutes"`
-	// Steps adds the Lua phases that run Route.Filters.
+	// Steps is set if the routes have filters. It adds the Lua phases that run them to the location.
 	Steps bool `json:"Steps"`
 	// ErrorPages lists the statuses that get a custom error page. This covers the gateway's own errors, and with InterceptErrors
 	// also the backend's.
 	ErrorPages      Statuses `json:"ErrorPages"`
 	InterceptErrors bool     `json:"InterceptErrors"`
-	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
+	// AutoHTTP applies only to ProtocolHTTPS. It uses TLS to the backend only if the client used TLS, and plain HTTP otherwise.
 	AutoHTTP bool     `json:"AutoHTTP"`
 	Firewall Firewall `json:"Firewall"` // the ModSecurity settings
 	Tuning   Tuning   `json:"Tuning"`   // further directives, such as those that snippets set
@@ -54,13 +54,13 @@ type Profile struct {
 	NoBrotli bool `json:"NoBrotli,omitzero"`
 	// Calls marks a profile that serves no clients, but only the subrequests of filters, such as those to an authentication server.
 	Calls bool `json:"Calls,omitzero"`
-	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
-	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
+	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The route's
+	// "delivery" filter sets both for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters is set in addition to Steps if the routes have Gateway API filters, and not filters from Ingress annotations. Gateway API
-	// filters never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
+	// Filters means "only Gateway API filters". It does not enable filters; Steps does, and is set too. These filters never hash passwords, so
+	// the profile does not need the thread pool that Basic authentication uses.
 	Filters bool `json:"Filters,omitzero"`
-	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
+	// BodyFilter adds the Lua phase in which filters see the body of a response. It needs Steps.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
 	// Cache lets the cache filter store responses. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
 	Cache bool `json:"Cache,omitzero"`
@@ -69,9 +69,12 @@ type Profile struct {
 // DefaultBufferKiB is the size of a response buffer. With only 4 KiB, a 128 KiB response costs 70 system calls and 2.5 times the CPU.
 const DefaultBufferKiB = 32
 
-// BufferKiB returns the effective size of each response buffer. A size above 4 and below 32 KiB is raised to 32. A user who sets 8 KiB
-// wants more than ingress-nginx's default of 4, and does not mean to get less than headgate's default of 32. A size of up to 4 KiB is used
-// as it is, so that a site with many WebSockets can save memory.
+// BufferKiB returns the effective size of each response buffer:
+//
+//   - If BufferSize is 0, the size is the default of 32 KiB.
+//   - 1 to 4 KiB is used as it is, so that a site with many WebSockets can save memory.
+//   - 5 to 31 KiB is raised to 32. A user who sets 8 KiB wants more than ingress-nginx's default of 4, not less than headgate's default.
+//   - A larger size is used as it is.
 func (p Profile) BufferKiB() uint16 {
 	const ingressNginxDefault = 4
 	if p.BufferSize > 0 && p.BufferSize <= ingressNginxDefault {
@@ -162,8 +165,9 @@ type FastCGIParam struct {
 // so equal profiles share a name and every change gives a new name. It has only letters, digits and "_".
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
-	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to it. The first 15 fields are always part
-	// of the text. A field that a later release appends would change the text, so remove each further field unless it is set.
+	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to that name. But a field that a new
+	// release appends to the struct would change the text, and so the hash, of every profile. So each field after the first 15 is removed from
+	// the text while it has its zero value.
 	const originalFields = 15
 	v := reflect.ValueOf(p)
 	for i := originalFields; i < v.NumField(); i++ {
@@ -180,7 +184,7 @@ func (p Profile) Name() string {
 // so each protocol and TLS identity needs separate pools. The result is one of:
 //
 //   - "" for the shared pools of plain HTTP;
-//   - a suffix such as "_grpc". The upstreams are spread over 64 numbered pools, so the proxy completes it to a name such as "07_grpc";
+//   - a suffix such as "_grpc", for shared pools. There are 64 of them, and the proxy prepends the number of one, as in "07_grpc";
 //   - the full name of one pool, such as "headgate_https_" followed by an IdentityID.
 func (p Profile) Pool() string {
 	switch {
@@ -188,9 +192,9 @@ func (p Profile) Pool() string {
 		return ""
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // this pool has no keepalive
-	case p.Supervised && p.Protocol != ProtocolGRPC:
-		// The protocol is HTTPS or GRPCS, and Lua sets the TLS settings for each request. So this pool keeps no connections alive. The delivery
-		// filter may switch a request to another pool.
+	case p.Supervised && p.Protocol != ProtocolGRPC: // that leaves HTTPS and GRPCS
+		// Lua sets the TLS settings for each request, so a connection may not suit the next request. The pool "_unkept" therefore keeps no
+		// connections alive. The delivery filter may move a request from there to a pool that does.
 		return "headgate_" + string(p.Protocol) + "_unkept"
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)

@@ -11,9 +11,9 @@ type Rules struct {
 	Summary []string
 	// RestrictsAccess is set if the rules reject some requests.
 	RestrictsAccess bool
-	// RestrictsAllPaths is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
+	// RestrictsAllPaths is set if one of the Ingress's own rejecting rules is outside of all location blocks, and so can hit any path.
 	RestrictsAllPaths bool
-	// Routes is set if the rules affect routing: they respond to some requests directly, or rewrite their path.
+	// Routes is a flag, not a list. It is set if the rules affect routing: they respond to some requests directly, or rewrite their path.
 	Routes bool
 }
 
@@ -24,9 +24,9 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has no add_header
-	// of its own. ingress-nginx writes an add_header into each location that has the annotation auth-url, so such a location inherits none.
-	// This flag reproduces that for an Ingress with auth-url.
+	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. It is set for an Ingress with auth-url, to behave like
+	// ingress-nginx. That controller generates an add_header in each such location, and in nginx a block with its own add_header inherits
+	// none.
 	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
 	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`
@@ -89,7 +89,8 @@ type Location struct {
 	// Match is nginx's location modifier: "" or "^~" for a prefix, "=" for an exact path, "~" for a regex, or "@" for a named error page.
 	Match string `json:"match"`
 	Path  string `json:"path"`
-	// HasProxyPass is set if the location has a proxy_pass. Without it, a request to which no action responds gets 404.
+	// HasProxyPass sends the location's requests to the backend, as proxy_pass does. Without it, a request to which no action responds gets
+	// 404.
 	HasProxyPass bool `json:"proxies,omitempty"`
 	Scope
 }
@@ -124,7 +125,7 @@ type Action struct {
 	Pattern string    `json:"pattern,omitempty"`
 	Equals  *Template `json:"equals,omitempty"`
 	Negated bool      `json:"negated,omitempty"`
-	// Normalized also tests the condition on the decoded path, so that percent-encoding cannot bypass a deny rule.
+	// Normalized is for a DoIf on $request_uri. It also tests the decoded path, so that percent-encoding cannot bypass a deny rule.
 	Normalized bool     `json:"normalized,omitempty"`
 	Then       *Scope   `json:"scope,omitempty"`
 	Status     int      `json:"status,omitempty"`

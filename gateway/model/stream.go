@@ -20,7 +20,7 @@ type Stream struct {
 	// Address is where clients connect. The unspecified address of a family means all addresses of the host, VIPs included.
 	Address   netip.AddrPort `json:"Address"`
 	Transport Transport      `json:"Transport"`
-	// ServerName selects TLS connections by SNI. With "", the stream has its port to itself.
+	// ServerName is the hostname (SNI) by which TLS connections select this stream. With "", the stream has its port to itself.
 	ServerName HostName `json:"ServerName"`
 	// Upstream references an entry of Model.Upstreams, which has the peers and the session affinity. With "", connections are refused.
 	Upstream UpstreamID `json:"Upstream"`
@@ -38,7 +38,7 @@ type Stream struct {
 	// Listener is the Gateway listener of a Gateway API route, and "" in the simple form.
 	Listener ListenerID      `json:"Listener,omitempty"`
 	Backends []StreamBackend `json:"Backends,omitempty"`
-	// ServerNames are the sorted hostnames of a route on a TLS listener; see ServerNamePatterns. ServerName is the first of them.
+	// ServerNames are the sorted hostnames of a route on a TLS listener, and may have wildcards. ServerName repeats the first of them.
 	ServerNames []HostName `json:"ServerNames,omitempty"`
 	// Certificates reference Model.Certificates. If there are any, the gateway terminates TLS.
 	Certificates []CertificateID `json:"Certificates,omitempty"`
@@ -109,7 +109,7 @@ const (
 )
 
 // KernelCanForward reports whether the kernel alone can forward the stream. It cannot if the address is a loopback address, or if the
-// stream uses a feature that needs a proxy process: the PROXY protocol, SNI, retries, the access log, or TLS to the backend.
+// stream uses a feature that needs the stream process: the PROXY protocol, SNI, retries, the access log, or TLS to the backend.
 func (s *Stream) KernelCanForward() bool {
 	if s.Address.Addr().IsLoopback() {
 		return false
@@ -132,9 +132,10 @@ type ServiceAddress struct {
 	Interface string `json:"Interface"`
 }
 
-// BypassedNodePorts returns the sorted NodePorts whose existing UDP flows must be kept, although they get no new flows.
-// For example, the gateway first reached a pod through the NodePort on its node, and now reaches the pod's IP directly. The flows that
-// began through the NodePort stay valid for as long as that pod is healthy.
+// BypassedNodePorts returns the sorted NodePorts that get no new UDP flows from s, but whose existing flows must be kept.
+//
+// Such flows are left from a time when the gateway reached a pod through the NodePort on its node. The gateway has since switched to the
+// pod's own IP, but the flows stay valid for as long as that pod is healthy.
 func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
 	if s.Transport != UDP {
 		return nil

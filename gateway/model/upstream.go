@@ -38,9 +38,9 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set if requests go to the Service's ClusterIP, and the pods are only a fallback. Peers then lists the ClusterIP as the only
-	// regular peer, and lists the pods as Draining, so that they are used only if no other peer is left. Normally the proxy never ejects its
-	// only regular peer. With Reserve, it ejects the ClusterIP after a few failures, and the pods take over.
+	// Reserve means that the pods are held in reserve, and requests normally go to the Service's ClusterIP. Peers then has the ClusterIP as a
+	// regular peer, and the pods marked as Draining, so that they are used only if no other peer is left. The flag lets the proxy eject the
+	// ClusterIP after a few failures, so that the pods take over. Without it, the proxy never ejects its only regular peer.
 	Reserve bool
 	// Outside is set if some peers may be outside the cluster, as with an ExternalName Service. Such a peer could send the request back
 	// to this gateway, so the proxy adds a CDN-Loop header to detect that.
@@ -49,15 +49,15 @@ type Upstream struct {
 	// The next three fields concern NodePorts. If the gateway cannot reach the pods' own addresses, the peers are the Service's
 	// NodePorts on the nodes, such as 192.0.2.5:30080.
 
-	// Reconnect, if it is positive, is a short connect timeout. A node may hand a connection to a dead pod, and would then send all
-	// retransmitted SYNs to that same pod. So after this time, the proxy opens a new connection, which the node may hand to another pod. The
-	// new connection goes to the same NodePort if there is no other peer. The first few reconnects do not count as retries.
+	// Reconnect is a short connect timeout, or 0 for none. A node may hand a connection to a dead pod, and would send all retransmitted SYNs
+	// to that same pod. So after this time, the proxy opens a new connection, which can reach another pod even through the same NodePort. It
+	// uses the same NodePort if there is no other peer. The first few reconnects do not count as retries.
 	Reconnect time.Duration
 	// Pods maps a NodePort to the pod behind it, if there is only one: 192.0.2.5:30080 to 10.244.1.7:8080. Sticky sessions are tied to
 	// the pod's address. So they survive when the gateway later reaches that pod directly.
 	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
-	// NodePorts maps in the other direction, from a directly reached pod to the NodePort on its node, and only for UDP. When the gateway
-	// switches from the NodePort to the pod's address, this lets it keep the flows that began through the NodePort.
+	// NodePorts is only for UDP, and maps a directly reached pod to the NodePort on its node. When the gateway switches from the NodePort to
+	// the pod's address, this lets it keep the flows that began through the NodePort.
 	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 
 	// Clusters is nil unless the peers may come from several clusters.
@@ -125,8 +125,8 @@ type Cookie struct {
 	// Mark is set for the upstream of a canary Ingress, which uses the same cookie name as the main upstream. The canary's cookie values
 	// begin with these hex digits, so that the proxy can tell to which of the two a session belongs.
 	Mark string `json:"Mark,omitzero"`
-	// Port is needed to produce the same cookie values as ingress-nginx, where they depend on how the Ingress writes the backend's port. If
-	// the Ingress names the port, such as "http", Port holds that name. It is "" if the Ingress gives the port's number.
+	// Port is the name of the backend's port, such as "http", if the Ingress refers to the port by name. It is "" if the Ingress gives the
+	// number. ingress-nginx's cookie values depend on that choice, so headgate needs it to produce the same values.
 	Port string `json:"Port,omitzero"`
 }
 

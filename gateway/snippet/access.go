@@ -15,7 +15,7 @@ import (
 
 // This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
 // The receiver b is the nginx block that is being translated. Each method adds its rule to b.scope, the data that the proxy's Lua code
-// interprets, and adds a line to the summary that `headgate explain` shows. b.ingress describes the Ingress's other annotations.
+// interprets, and adds a line to the summary that `headgate explain` shows.
 
 const (
 	// The most rate and connection limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).
@@ -23,9 +23,10 @@ const (
 	maxCount  = 1_000_000 // the largest rate, burst or number of connections
 )
 
-// addressRule parses an address, a network or "all" into a range. value is the result for addresses in the range, such as "deny".
-// The bounds are strings, so that Lua can test "first <= client <= last" as text: "4" or "6", followed by the address in hex.
-// For example, 192.0.2.0/24 is the range from "4c0000200" to "4c00002ff".
+// addressRule parses an address, a network or "all" into a range of addresses. value is what the rule yields for them, such as "deny".
+//
+// Each bound is a string: "4" or "6" for the IP version, followed by the address in hex. Lua can then test "first <= client <= last" by
+// comparing strings. For example, 192.0.2.0/24 is the range from "4c0000200" to "4c00002ff".
 func addressRule(text, value string) (model.AddressRule, error) {
 	if text == "all" {
 		return model.AddressRule{First: "", Last: "z", Value: value}, nil // Every encoded address sorts between "" and "z".
@@ -56,9 +57,10 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
-	// In ingress-nginx, the annotation allowlist-source-range produces allow and deny rules that decide about every client. A snippet can
-	// override them only inside a nested block, such as a location. A rule outside of such a block has no effect, so drop it with a warning.
-	outsideLocations := b.level <= inConfigSnippet // the three outermost levels: http, server, and the top of a configuration-snippet
+	// In ingress-nginx, the annotation allowlist-source-range generates allow rules and a final "deny all". They decide about every client
+	// before a snippet's rule is reached, unless that rule is in a nested block such as a location. To behave the same, drop a rule outside of
+	// such a block, with a warning.
+	outsideLocations := b.level <= inConfigSnippet // in nginx's http or server block, or at the top level of configuration-snippet
 	if b.ingress.HasAllowlist && outsideLocations {
 		return warningError("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
@@ -118,8 +120,8 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 	return n, nil
 }
 
-// newLimitForZone starts the limit for a limit_req or limit_conn. It also returns the directive that has defined the named zone, such as
-// "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
+// newLimitForZone returns a limit with only its zone and key filled in. d is a limit_req or limit_conn directive, and name is the zone that
+// d refers to. The result zone is the directive that defines it, such as "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
 func (b block) newLimitForZone(d directive, name string) (limit model.Limit, zone directive, err error) {
 	zone = b.zones[name]
 	if zone.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
@@ -191,8 +193,8 @@ func (b block) limitConn(d directive) error {
 	return nil
 }
 
-// limitStatus translates limit_req_status and limit_conn_status. An invalid status gives a harmlessError, with which the paths do not
-// fail closed, because the limit still applies with its default status.
+// limitStatus translates limit_req_status and limit_conn_status. If the status is invalid, the limit still applies with its default status.
+// So the error is a harmlessError, which does not make the paths fail closed.
 func (b block) limitStatus(d directive) error {
 	status, err := parseStatus(d.Args[0])
 	if err != nil || status < firstErrorStatus {

@@ -74,7 +74,7 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
-// optionalArgument returns the last argument that a directive allows, which is at the given index, or "" if it was left out.
+// optionalArgument returns args[index], or "" if that argument was left out. index must be the last position that the directive allows.
 func optionalArgument(args []string, index int) string { return strings.Join(args[index:], "") }
 
 // returnDirective translates "return status [body or URL]".
@@ -104,8 +104,9 @@ func (b block) returnDirective(d directive) (err error) {
 
 const singlePageAppAdvice = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
 
-// tryFiles validates a directive such as "try_files $uri =404". As in ingress-nginx, no file ever exists, so the result is always the
-// last argument. Only an error status is supported there. No action is added here, because translateLocation adds that response.
+// tryFiles validates a directive such as "try_files $uri =404". The gateway has no files, so the last argument, the fallback, always
+// applies. Only an error status is supported as the fallback. This function adds no action: translateLocation makes the enclosing location
+// respond with that status.
 func (b block) tryFiles(d directive) error {
 	if b.level != inLocation || tryFilesStatus(d) == 0 {
 		return errors.New(`the gateway has no files; for a single-page application write "` + singlePageAppAdvice + `"`)
@@ -159,7 +160,7 @@ func (b block) rewrite(d directive) error {
 	return nil
 }
 
-// applyRewriteFlag stores the flag of a rewrite in its action. A rewrite with a Status redirects the client.
+// applyRewriteFlag stores the flag of a rewrite in its action. Setting Status turns the rewrite into a redirect.
 func (b block) applyRewriteFlag(action *model.Action, flag string) error {
 	switch flag {
 	case "", "last", "break":
@@ -169,7 +170,8 @@ func (b block) applyRewriteFlag(action *model.Action, flag string) error {
 	case "permanent":
 		action.Status = statusMovedPermanently
 	default:
-		// The headgate.io annotations are translated like snippets. Only they may give a redirect status, such as 308, as the flag.
+		// The annotation headgate.io/redirects is converted into rewrite directives that have a status, such as 308, as their flag. A snippet may
+		// not do that.
 		action.Status, _ = strconv.Atoi(flag)
 		if !b.currentSource.isHeadgateAnnotation || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
@@ -197,7 +199,7 @@ func (b block) ifDirective(d directive) error {
 	if err != nil {
 		return err
 	}
-	// From here on, the words (variable, operator and operand) are only used for the summary.
+	// The condition is parsed, so words is needed only for the summary, which must not show a secret.
 	if len(words) == 3 && operandMayBeSecret(words[0], words[2]) {
 		words[2] = "(hidden)"
 	}
@@ -208,7 +210,8 @@ func (b block) ifDirective(d directive) error {
 	body := b.nestedBlock(inIf, action.Then, "if "+strings.Join(words, " "))
 	body.translateAll(d.Block)
 	b.addAction(action)
-	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
+	// An "if" at the top level of server-snippet may change headers or the backend's path only if it also sends the response. Its directives
+	// have just been translated into action.Then, so look there for such changes.
 	thenScope := action.Then
 	changesResponseHeaders := len(thenScope.Add) > 0 || len(thenScope.Set) > 0 || thenScope.Expires != ""
 	changesRequestHeaders := len(thenScope.InputHeaders) > 0
@@ -297,7 +300,7 @@ func (b block) errorPage(d directive) (err error) {
 		return err
 	}
 	b.scope.ErrorPages = append(b.scope.ErrorPages, rule)
-	b.ErrorPageStatuses = append(b.ErrorPageStatuses, rule.Statuses...)
+	b.ErrorPageStatuses = append(b.ErrorPageStatuses, rule.Statuses...) // nginx.conf must intercept these statuses
 	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), urlForSummary(target))
 	return nil
 }
@@ -313,8 +316,9 @@ func (b block) proxyPass(d directive) (err error) {
 	if parts == nil {
 		return errOtherBackend
 	}
-	// After the backend's name, only a path with a variable is supported, as in "http://upstream_balancer/v2$request_uri". nginx sends
-	// such a path as it is. A constant path has another meaning in nginx, where it replaces the location's prefix.
+	// A path after the backend's name must contain a variable, as in "http://upstream_balancer/v2$request_uri". nginx sends such a path as it
+	// is, and headgate does the same. In nginx, a path without a variable replaces only the location's prefix, which headgate does not
+	// support.
 	path := parts[1]
 	if path != "" && !strings.Contains(path, "$") {
 		return errOtherBackend

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// level is a bit set of the nginx contexts in which a directive is allowed.
+// level is one nginx context, such as the server block, or a bit set of the contexts in which a directive is allowed.
 type level uint8
 
 const (
@@ -23,7 +23,7 @@ const (
 
 	inBlocks = inHTTP | inServer | inConfigSnippet | inLocation
 	inScript = inServer | inConfigSnippet | inLocation | inIf // where set, return and rewrite are allowed
-	anywhere = inBlocks | inIf
+	anywhere = inBlocks | inIf                                // everywhere except in limit_except
 )
 
 // block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope: the rules that
@@ -79,11 +79,13 @@ func (b block) recordFailure(d directive, err error) {
 
 // canDropDirective reports whether dropping a directive that failed with err cannot let any additional client in.
 func (b block) canDropDirective(d directive, err error) bool {
-	// A harmlessError comes from a kind of directive that cannot affect access control.
+	// Only a harmlessError qualifies. It says that the directive, as far as it was understood, cannot affect access control.
 	if !errors.As(err, new(harmlessError)) {
 		return false
 	}
-	if b.currentSource.global { // The administrator's snippets are trusted not to hide an access rule in the directive.
+	// The failed directive could still hide an access rule, for example after a missing semicolon. Check that only in the snippets of an
+	// Ingress, because the administrator's global snippets are trusted.
+	if b.currentSource.global {
 		return true
 	}
 	return b.containsNoOtherDirective(d) && !mayRejectClients(d)
@@ -160,7 +162,8 @@ func (b block) translateLocation(d directive) error {
 	}
 	inner.translateAll(d.Block)
 	b.Rules.Routes = true // the snippet affects routing
-	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
+	// wantsBackend is true if one of the directives only makes sense with a backend. It is also true if a directive could not be translated.
+	// The location may have been misread then, so its requests go to the backend, as they would without the location.
 	isError := func(f failure) bool { return !errors.As(f.err, new(warningError)) }
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
 	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
@@ -188,8 +191,8 @@ func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 			continue
 		}
 		loc.HasProxyPass = false
-		// An ordinary location without a backend responds with 404 anyway, after it has applied its allow and deny rules. So only another status,
-		// or a named location, needs an action.
+		// Without a backend, an ordinary location applies its allow and deny rules and then responds with 404. So it needs no action for "=404".
+		// Any other status needs one, and so does a named location.
 		isNamed := loc.Match == "@"
 		if status != statusNotFound || isNamed {
 			b.addAction(model.Action{Verb: model.DoRespond, Status: status})

@@ -22,7 +22,7 @@ type translateFunc func(block, directive) error
 // directiveKind describes directives that are translated in the same way.
 type directiveKind struct {
 	names            string // separated by spaces
-	usage            string // the syntax for error messages; it ends in "}" for a block
+	usage            string // the arguments, for error messages; a final "}" also marks a directive that needs a block
 	minArgs, maxArgs int
 	levels           level  // the contexts in which it is allowed
 	difference       string // how its behaviour differs from ingress-nginx
@@ -118,8 +118,8 @@ func requestKinds() []directiveKind {
 	}
 }
 
-// responseKinds lists the directives that act on responses. routeWide marks a directive that applies to a whole route, and is
-// therefore rejected inside a location or an if.
+// responseKinds lists the directives that act on responses. routeWide wraps the translation of a directive that applies to a whole route,
+// and rejects that directive inside a location or an if, even if levels allows it there.
 func responseKinds() []directiveKind {
 	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows, and set stores its value.
 	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
@@ -247,8 +247,8 @@ var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:goch
 	return byName
 })
 
-// unsupportedDirective holds the advice for some unsupported directives. names lists them, separated by spaces, and may have wildcards. If
-// why is a harmlessError, the route is safe to serve without the directive.
+// unsupportedDirective holds the advice for some unsupported directives. names lists them, separated by spaces, and may have wildcards. why
+// is the error to report. A harmlessError says that the directive cannot affect access control, so the route is safe to serve without it.
 type unsupportedDirective struct {
 	names string
 	why   error

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, its paths fail
-// closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
-// For example, an invalid "deny" makes the paths fail closed, but an invalid "add_header" on its own is only left out.
+// This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, the paths of the
+// Ingress fail closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding. For example, an invalid
+// "deny" makes the paths fail closed, but an invalid "add_header" on its own is only left out.
 
 // harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
 type harmlessError string
@@ -36,8 +36,8 @@ const (
 	failClosedSuffix    = "; until then the paths return 503, because the snippet may restrict access"
 )
 
-// reportFailures turns the failures into Findings. Their number is limited, with two exceptions that affect what is served. The first
-// finding that closes the paths is always included, and so is each finding that makes the Ingress invalid.
+// reportFailures turns the failures into Findings, up to maxFindings. Beyond that limit, it still adds the findings that change what is
+// served: the first one that makes the paths fail closed, and each one that makes the Ingress invalid.
 func (x *translation) reportFailures() {
 	reportedFailClosed := false
 	for _, failed := range x.failures {
@@ -62,8 +62,8 @@ func (x *translation) findingFor(failed failure) Finding {
 	case errors.As(failed.err, new(warningError)):
 		f.IsWarning = true
 	case src.isHeadgateAnnotation: // a headgate.io annotation, not a snippet
-		f.Invalid = true // the last good version of the Ingress is served instead
-		f.FailsClosed = src.mayRestrictAccess
+		f.Invalid = true                      // the last good version of the Ingress is served instead
+		f.FailsClosed = src.mayRestrictAccess // for example, with an invalid deny-paths
 	case mayAffectAccess && !failed.safeToDrop:
 		f.FailsClosed = true
 		f.Message += failClosedSuffix
@@ -73,8 +73,8 @@ func (x *translation) findingFor(failed failure) Finding {
 	return f
 }
 
-// reportIfDisabled is called for each source while snippets are turned off. For a snippet, it adds a Finding and returns true.
-// For a headgate.io annotation, which still applies, it returns false.
+// reportIfDisabled reports whether s must be skipped because snippets are turned off, and adds a Finding if so. Call it only while they are
+// off. A headgate.io annotation is not a snippet, so it still applies.
 func (x *translation) reportIfDisabled(s source) bool {
 	if s.isHeadgateAnnotation {
 		return false
@@ -124,7 +124,7 @@ func mayRejectClients(d directive) bool {
 	case strings.Contains(d.Lua, "ngx.exit"): // Lua code can end the request
 		return true
 	}
-	name := strings.TrimFunc(d.Name, isNotVisibleASCII)
+	name := strings.TrimFunc(d.Name, isNotVisibleASCII) // recognize "deny" even with, say, a pasted no-break space before it
 	turnedOff := slices.Equal(d.Args, []string{"off"})
 	if accessDirective.MatchString(name) && !turnedOff {
 		return true
@@ -163,13 +163,13 @@ func swallowedDirective(d directive) string {
 		return "" // The words of a condition are not directives.
 	}
 	for i, arg := range d.Args {
-		// "internal" has no arguments. It may be an ordinary value, as in "add_header X-Zone internal", so it counts only from the third
-		// argument on.
+		// "internal" may be an ordinary value, as in "add_header X-Zone internal". So it counts as a directive only from the third argument on,
+		// as in "add_header X-Zone a internal".
 		if arg == "internal" && i >= 2 {
 			return arg
 		}
-		// The other directives need a block or an argument. So "deny" is just a value in "add_header X-Frame-Options deny", and also if
-		// the "always" of add_header follows.
+		// The other names are directives only if their own argument or block follows. So "deny" is just a value in "add_header X-Frame-Options
+		// deny". The same holds for "add_header X-Frame-Options deny always", where "always" belongs to add_header.
 		argumentFollows := i+1 < len(d.Args) && d.Args[i+1] != "always"
 		looksLikeDirective := d.HasBlock || argumentFollows
 		if looksLikeDirective && swallowedName.MatchString(arg) {

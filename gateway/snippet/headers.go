@@ -38,10 +38,11 @@ var (
 
 // headerRule validates a header's name and value. A rule with an empty value removes the header.
 //
-// If only the variables in the value are invalid, it returns the error together with a rule that has the name. Callers still add such
-// a rule for a request header. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User of the client.
+// If the name is valid but a variable in the value is not, it returns both an error and a rule that removes the header. For a request
+// header, callers must still add that rule. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User that
+// the client sent.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
-	b.headerCount++ // counts for the whole Ingress: b is a copy, but it holds this field through a pointer
+	b.headerCount++ // this takes effect although b is a copy: the field is in the embedded *translation, which all blocks share
 	if b.headerCount > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
@@ -58,7 +59,8 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 
 // addBackendHeaderRule adds a rule that edits a header on its way to the backend, after authentication, as proxy_set_header does.
 func (b block) addBackendHeaderRule(rule model.HeaderRule) {
-	// nginx.conf itself sets some headers, such as Host. A rule can change such a header only through an nginx variable.
+	// nginx.conf itself sets some headers, such as Host. A rule can change one of them only through an nginx variable. For all other headers,
+	// Variable is "".
 	rule.Variable = model.HeaderVariable(rule.Name)
 	if rule.Variable != "" {
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
@@ -108,8 +110,8 @@ func (b block) proxySetHeader(d directive) error {
 		b.addBackendHeaderRule(rule)
 		return nil
 	}
-	// If only the value is invalid, add the rule anyway, so that the client's header is removed (see headerRule). That is unnecessary for a
-	// header that nginx.conf overwrites, which is one that has a HeaderVariable.
+	// If only the value is invalid, rule removes the header. Add it anyway, so that the client's own value does not reach the backend. A
+	// header that nginx.conf sets (it has a HeaderVariable) does not need that, because nginx.conf overwrites the client's value.
 	onlyValueInvalid := rule.Name != ""
 	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
 		b.addBackendHeaderRule(rule)
@@ -221,8 +223,8 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 	rule.Value = validated.Value
 
 	isRequestHeader := strings.Contains(directiveName, "input")
-	if isRequestHeader && validated.Name != "" { // The name is set if it is valid.
-		b.addClientHeaderRule(rule) // even if its value is invalid, as headerRule explains
+	if isRequestHeader && validated.Name != "" { // headerRule returns the name only if it is valid
+		b.addClientHeaderRule(rule) // If the value is invalid, the rule removes the client's header.
 		return err
 	}
 	if err != nil {
@@ -253,7 +255,8 @@ func (b block) hideHeader(d directive) error {
 // passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
-		// Copy the backend's header to the response, as more_set_headers would. moreHeaders treats a directive without a name as that one.
+		// Translate this as `more_set_headers "Server: $upstream_http_server"`, which copies the backend's header to the response. The directive
+		// needs no Name, because setting a response header is the default of moreHeaders.
 		variable := "$upstream_http_" + strings.ReplaceAll(name, "-", "_")
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": " + variable}})
 	}

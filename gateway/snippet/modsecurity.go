@@ -12,9 +12,8 @@ import (
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
 //
-// The receiver x is the translation of one Ingress. It has the annotations in x.ingress, the current snippet in x.currentSource, and that
-// snippet's errors in x.failures. The results go into x.ModSecurityEngine, x.CoreRules and x.Tuning, and x.Rules.Summary describes them for
-// `headgate explain`. The receiver b embeds the translation, so b.ModSecurityEngine is the same field as x.ModSecurityEngine.
+// The receiver x is the translation of one Ingress. The results go into x.ModSecurityEngine, x.CoreRules and x.Tuning.SkippedRules, and
+// x.Rules.Summary describes them for `headgate explain`. The receiver b embeds x, and so has the same fields.
 
 // maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200
@@ -75,12 +74,12 @@ func (x *translation) readModSecurity() {
 		return
 	}
 	x.currentSource = &source{name: ModSecurity}
-	x.failures = nil
+	x.failures = nil // the failures of the other snippets have been reported already
 	summaryLenBefore := len(x.Rules.Summary)
-	// Translate the snippet even if it will not be used, because the result tells whether the paths are safe without it.
+	// Translate the snippet even if snippets or ModSecurity are turned off. The result tells whether the paths are safe without it.
 	x.translateModSecurityText()
-	// The snippet may restrict access in a way that is lost, if the engine would block requests and a line that could block them was not
-	// translated. With mayRestrictAccess, the paths then fail closed.
+	// The paths must fail closed if protection is lost. That takes two things: the engine is in a mode that blocks requests, and a line that
+	// could block them was not translated. reportFailures and reportIfDisabled read the result from mayRestrictAccess.
 	engineBlocks := x.ModSecurityEngine != "off" && x.ModSecurityEngine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
 	x.currentSource.mayRestrictAccess = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
@@ -181,7 +180,8 @@ func explainUnsupportedSecDirective(d directive) error {
 	}
 }
 
-// skipRules adds rule IDs to Tuning.SkippedRules. That string has ranges that each end with a space, such as "100-199 942100-942100 ".
+// skipRules adds rule IDs to Tuning.SkippedRules. That string lists ranges, each followed by a space, such as "100-199 942100-942100 ". So
+// the number of spaces is the number of ranges.
 func (b block) skipRules(words []string) error {
 	for _, word := range words {
 		ids := ruleIDs.FindStringSubmatch(strings.Trim(word, `"',`))

@@ -52,25 +52,27 @@ func parseTime(text string) (time.Duration, error) {
 // routeWide wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
 func routeWide(translateDirective translateFunc) translateFunc {
 	return func(b block, d directive) error {
-		isAtTopLevel := b.summaryPrefix == "" // summaryPrefix names the enclosing blocks. It omits "location /", which covers all paths.
+		// summaryPrefix names the enclosing blocks, so it is empty at the top level. It is also empty in "location /", which covers all paths and
+		// so counts as the top level too.
+		isAtTopLevel := b.summaryPrefix == ""
 		if isAtTopLevel {
 			return translateDirective(b, d)
 		}
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
-		if mayRejectClients(d) || d.Name == "satisfy" { // Dropping the directive could weaken access control.
+		if mayRejectClients(d) || d.Name == "satisfy" { // Dropping the directive could weaken access control, so the error is not harmless.
 			return errors.New(advice)
 		}
 		return harmlessError(advice)
 	}
 }
 
-// addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value. title names the
-// setting in the summary.
+// addSetting records a directive as if the equivalent annotation had been set. It does not validate the value: the package that translates
+// the Ingress parses it later, like the annotation. title names the setting in the summary.
 func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
-	// If an Ingress's own snippet restricts access, its settings have FailClosedIfInvalid: an invalid value makes the paths fail closed.
+	// The value may turn out to be invalid. If the snippet is the Ingress's own and may restrict access, the paths must then fail closed.
 	b.Settings = append(b.Settings, Setting{
 		Source: b.currentSource.name, Global: b.currentSource.global, Directive: d.Name, Annotation: annotation, Value: value,
 		Summary:             b.summaryLine(title + ": " + strings.Join(d.Args, " ")),

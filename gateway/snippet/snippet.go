@@ -83,8 +83,8 @@ type Setting struct {
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MayAdmitOnlySomeClients is set if the Ingress's own rules may admit only certain clients, on all its paths, as with "allow 10.0.0.0/8;
-	// deny all;". That is stronger protection than rules that only block some locations, methods or user agents.
+	// MayAdmitOnlySomeClients is set if the Ingress's own rules may keep all its paths to certain clients, as "allow 10.0.0.0/8; deny all;"
+	// does. It is not set for rules inside a location, or for typed annotations that only block some paths, methods or user agents.
 	MayAdmitOnlySomeClients bool
 
 	Rules    model.Rules
@@ -227,9 +227,9 @@ type translation struct {
 // translates only the global snippets.
 func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
-		// In nginx, a location that has its own add_header or error_page directive inherits none of that kind from the server. ingress-nginx
-		// writes add_header into the locations for auth-url, and error_page for custom error pages. These flags make headgate drop the inherited
-		// directives in the same cases.
+		// In nginx, a location that has its own add_header inherits no add_header from the server block. The same holds for error_page.
+		// ingress-nginx generates add_header in its locations if the Ingress has auth-url, and error_page if it has custom error pages. So the
+		// directives of that kind in server-snippet have no effect on the paths there. These flags make headgate behave the same.
 		PathsOverrideAddHeaders: in.HasAuthURL,
 		PathsOverrideErrorPages: in.HasErrorPages,
 	}
@@ -249,7 +249,7 @@ func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	for i := range sources {
 		x.translateSource(&sources[i])
 	}
-	x.reportForgeableHeaders()
+	x.reportForgeableHeaders() // warns about access rules that rely on a header which clients can forge
 	x.reportFailures()
 	x.readModSecurity() // translates modsecurity-snippet, and reports its failures itself
 	if more := len(x.Rules.Summary) - maxSummary; more > 0 {
@@ -288,8 +288,8 @@ func (x *translation) classifyRestrictions(s *source) {
 		return
 	}
 	x.Rules.RestrictsAllPaths = true
-	// A snippet may test anything, so assume that it admits only certain clients. Among the typed annotations, only require-headers
-	// does that. The others block things such as methods or paths.
+	// The rule in a snippet may test anything, so assume that it admits only certain clients. Among the typed annotations, only
+	// require-headers does that. The others block things such as methods or paths, and admit every client otherwise.
 	if !s.isHeadgateAnnotation || s.name == TypedPrefix+"require-headers" {
 		x.MayAdmitOnlySomeClients = true
 	}

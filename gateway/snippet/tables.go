@@ -18,15 +18,15 @@ const maxTables = 32
 
 // useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.
 func (x *translation) useTable(name string) error {
-	// tableErrors has an entry for every table whose translation has begun. The entry is nil if the table is valid.
+	// tableErrors caches the result for every table whose translation has begun. A nil entry means that the table is valid.
 	if err, done := x.tableErrors[name]; done {
 		return err
 	}
 	if len(x.tableErrors) == maxTables {
 		return fmt.Errorf("too many tables are used; write at most %d", maxTables)
 	}
-	// Store a provisional error to detect cycles. If the table refers to itself while it is being translated, the check above returns this
-	// error.
+	// A map can use other tables, so readMap may call useTable again. Store an error in advance to detect a cycle: if such a call asks for
+	// this table, it gets the error from the cache. The real result replaces the error below.
 	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
 	d := x.tables[name] // the parsed map or geo block
 	table := &model.Table{}
@@ -35,8 +35,8 @@ func (x *translation) useTable(name string) error {
 		read = readGeo
 	}
 	if err := read(d, table); err != nil {
-		// The message gets a prefix such as "map $tier: ". If the error comes from another table that this one uses, it already has that table's
-		// prefix, which Unwrap removes.
+		// Give the message one prefix, such as "map $tier: ". An error from another table that this one uses already has such a prefix, so Unwrap
+		// removes that first.
 		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
 		return x.tableErrors[name]
 	}
@@ -144,8 +144,8 @@ func readGeo(d directive, t *model.Table) error {
 		}
 		t.Networks = append(t.Networks, rule)
 	}
-	// The proxy uses the first match, so put smaller networks before the networks that contain them. Reversing before the stable sort puts the
-	// last of several equal networks first, so that the last row wins.
+	// In geo, the most specific network wins, and among equal networks the last row. The proxy takes the first match. So reverse the rows, and
+	// then move each network before those that contain it. The sort is stable, so equal networks stay in reverse order.
 	slices.Reverse(t.Networks)
 	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
 		// First and Last are the ends of a network's address range. A contained network starts later, or else ends earlier.

@@ -16,7 +16,7 @@ const TypedPrefix = "headgate.io/"
 type Annotation struct {
 	Name, Values, Doc, Example string // for the manual and for error messages
 	level                      level  // the nginx context of the directives
-	// RestrictsAccess is set if the annotation restricts access.
+	// RestrictsAccess marks an annotation that protects the backend. If its value is invalid, the paths fail closed.
 	RestrictsAccess bool
 	// linePattern must match each line of the value. build converts its capture groups into directives.
 	linePattern *regexp.Regexp
@@ -64,7 +64,9 @@ func withList(name string, leadingArgs ...string) func([]string) []directive {
 }
 
 // Typed lists the annotations, without their prefix, in the order in which they apply.
-// The level inServer is nginx's server block, and inConfigSnippet stands for the locations of the Ingress's paths.
+//
+// An annotation with the level inServer acts like a directive in nginx's server block. One with inConfigSnippet acts like a directive in
+// the annotation configuration-snippet, and so applies to the Ingress's own paths.
 func Typed() []Annotation {
 	const headerLinesHelp = "one `Name: value` per line; values may contain variables"
 	const headerNamesHelp = "header names; `*` at the end matches any rest"
@@ -112,7 +114,7 @@ func Typed() []Annotation {
 		{
 			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
 			Doc: "Redirects paths that match. The query is kept unless the target ends in `?`.",
-			// Unlike nginx, headgate's rewrite accepts a status such as 308 as its flag.
+			// This gives "rewrite REGEX TARGET 308". nginx would reject a status as the last argument, but headgate's own rewrite accepts it.
 			level: inConfigSnippet, linePattern: redirectLine, build: withGroups("rewrite"),
 		},
 		{
@@ -231,9 +233,9 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	if err := checkText(value); err != nil {
 		return nil, err
 	}
-	// In allow-methods, each line would become a rule that rejects all methods that are not on that line. With GET and POST on two lines,
-	// every request would then be rejected. So join the lines.
-	if a.linePattern == methodList {
+	// Treat the value of allow-methods as one line. Otherwise "GET" and "POST" on two lines would become two rules. The first would reject
+	// POST and the second GET, so no request would pass.
+	if a.linePattern == methodList { // only allow-methods has this pattern
 		value = strings.Join(strings.Fields(value), " ")
 	}
 	isAllowedHeader := func(header string) bool {
@@ -253,7 +255,7 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
 		}
 		groups := match[1:]
-		// An administrator who disables snippets also decides which response headers an Ingress may set.
+		// While snippets are disabled, an Ingress may set only the response headers that the administrator lists in allowedResponseHeaders.
 		if a.Name == "response-headers" && in.SnippetsDisabled {
 			if header := groups[0]; !isAllowedHeader(header) {
 				return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", header)

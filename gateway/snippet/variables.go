@@ -30,8 +30,8 @@ var (
 		`pass_(server_)?port|proxy_(add_x_forwarded_for|protocol_addr|upstream_name)|realip_remote_addr|remote_port|request(_length|_time)?|` +
 		`server_(addr|protocol)|ssl_(cipher|client_escaped_cert|protocol|server_name)|status|the_real_ip|time_(iso8601|local)|` +
 		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
-	// shadowable matches the built-in variables that a snippet may overwrite, because the change is visible only inside the snippet. The
-	// exception is $args, which really changes the query.
+	// shadowable matches the built-in variables that a snippet may overwrite, with set or with a table. Only the snippets see the new value,
+	// except that setting $args really changes the query.
 	shadowable = regexp.MustCompile(
 		`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
 	// controlVariables matches the variables that control ingress-nginx itself. Snippets may not set them.
@@ -67,8 +67,8 @@ func isBuiltIn(name string) bool {
 	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
-// collectDefinitions collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
-// definition from the administrator's global snippets.
+// collectDefinitions collects the definitions in a list of directives. The first definition of a name wins. The administrator's
+// http-snippet is collected first, so an Ingress cannot replace a table or zone that is defined there.
 func (x *definitions) collectDefinitions(list []directive) {
 	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
@@ -147,7 +147,7 @@ func (x *translation) useVariable(written string) error {
 	if name == "" {
 		return errors.New(`a "$" has no name behind it; remove it`)
 	}
-	// A table may redefine a built-in variable only if that is shadowable, as in "map $http_upgrade $connection_upgrade".
+	// If a table has the name of a built-in variable, the table wins only for a shadowable one, as in "map $http_upgrade $connection_upgrade".
 	_, isTable := x.tables[name]
 	shadowedByTable := isTable && shadowable.MatchString(name)
 	if isBuiltIn(name) && !shadowedByTable {
@@ -180,8 +180,8 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 			return "", err
 		}
 	}
-	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too, because in the program "" would mean
-	// that there is no expression. "(?i)" alone still matches everything.
+	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag for another reason: the Lua code takes "" to
+	// mean that there is no expression, while "(?i)" matches everything, as intended.
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}

@@ -46,8 +46,8 @@ type Entry struct {
 // record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
 type record struct {
 	Entry
-	pass     uint64           // the number of the reconcile loop's pass; a reload and the push that needed it have the same number
-	edits    []reconcile.Edit // each object's key (Pointer) and its bodies, in the order of PushedObjects; bodies that were too large are nil
+	pass     uint64           // for a reload, the number of the reconcile loop's pass, by which Pushed finds the reload that belongs to a push
+	edits    []reconcile.Edit // one for each of PushedObjects: its key (Pointer), and its bodies, which are nil if they were not kept
 	bytes    int              // the memory that the bodies take
 	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
 }
@@ -92,8 +92,8 @@ type History struct {
 	announce         func(Entry)
 
 	mu sync.Mutex // guards all below
-	// The history has two lists. Pods change often, so the entries that change only upstreams have their own list, where they cannot evict the
-	// rarer entries in others.
+	// The history has two lists. upstreams has the pushes that change only upstreams, and others has all other entries. Pods change often, so
+	// in a single list their entries would evict the rarer ones.
 	upstreams, others recordList
 	lastID            uint64
 	glossary          *diff.Glossary
@@ -127,7 +127,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 
 // Pushed implements reconcile.Recorder. A push that follows a reload in the same pass is merged into that reload's entry.
 func (h *History) Pushed(pass uint64, p reconcile.Push) {
-	// p.Objects counts all objects that the push has changed, while p.Edits may list only the first of them.
+	// p.Objects is the number of changed objects. p.Edits describes them, but is cut off after a limit.
 	if p.Objects == 0 {
 		return
 	}
@@ -188,8 +188,9 @@ func (r *record) addEdit(e reconcile.Edit) {
 	r.edits = append(r.edits, e)
 }
 
-// glossaryOf returns the glossary for a push. All pushes between two reloads share one. Pushed objects refer to the settings in
-// nginx.conf only by ID, and the glossary lets a diff show, for example, "proxy-buffering on" instead of the ID of a proxy profile.
+// glossaryOf returns the glossary for a push. Pushed objects refer to the settings in nginx.conf only by ID. The glossary lets a diff show
+// the setting instead, such as "proxy-buffering on" for the ID of a profile. It is reused until nginx.conf or the default body limit
+// changes.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
 	bodyLimit := h.defaultBodyLimit()
 	isCurrent := h.glossary != nil && h.generation == p.Config.Generation && h.glossary.DefaultMaxRequestBody == bodyLimit
@@ -263,8 +264,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 		return e, true
 	}
 	e.PushedObjects = slices.Clone(e.PushedObjects)
-	// An object's body may refer to another object of the same push, such as an IP allow-list. references resolves such a reference by calling
-	// r.body with the other object's key.
+	// An object's body may refer to another object of the same push, such as an IP allow-list. r.body lets the diff look that object up.
 	references := r.glossary.References(r.body)
 	for i, edit := range r.edits {
 		lines := diff.Details(edit.Pointer, edit.Before, edit.After, references)

@@ -29,7 +29,7 @@ type attentionList struct {
 	omitted int // the number of items that exceeded maxItemsPerCategory
 }
 
-// reserveSlot counts an item, and reports whether the list has room for it.
+// reserveSlot reports whether the list has room for one more item of a category. If not, it counts the item as omitted.
 func (a *attentionList) reserveSlot(severity Severity, topic string) bool {
 	key := category{severity, topic}
 	a.counts[key]++
@@ -70,8 +70,8 @@ func listAttentionItems(f Facts) (items []Attention, omitted int) {
 	return a.items, a.omitted
 }
 
-// conditions returns the host's health conditions. It recomputes the conditions about failing routes from the traffic that the
-// overview shows, so that both agree. In a group of hosts, that is the combined traffic of all hosts.
+// conditions returns the host's health conditions. The conditions about failing routes in f.Status cover only this host, while the overview
+// may show the traffic of the whole group. So those conditions are replaced by ones that are computed from the traffic shown.
 func (f Facts) conditions() health.List {
 	shown := f.Traffic
 	if f.GroupTraffic != nil {
@@ -100,10 +100,10 @@ func (a *attentionList) addExpiringCertificates(status admin.Status) {
 		}
 		a.add(severity, "certificate", func() (string, string, string) {
 			namespace, name, _ := strings.Cut(cert.ID, "/")
-			// The default remedy is for a Secret in a manifest file. It prints the two lines to paste into the file.
+			// The remedy depends on where the Secret comes from. This one is for a manifest file, and prints the two lines to paste into it.
 			remedy := `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
 			if namespace == claim.IssuedNamespace {
-				remedy = "headgate certificates" // headgate obtains this certificate itself; the command shows why it was not renewed
+				remedy = "headgate certificates" // the certificate comes from ACME, and this command shows why it was not renewed
 			} else if status.Source.Kind == "cluster" {
 				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
 					shell.Quote(namespace), shell.Quote(name))

@@ -43,10 +43,10 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 	return vips
 }
 
-// fillUsedBy adds the Gateways and Services that hold each VIP's addresses. It is needed because a VIP from an address pool has a
-// generated name, such as services-ipv4-4, that does not say what the VIP is for.
+// fillUsedBy sets each VIP's UsedBy to the Gateways and Services that use its addresses. A VIP from an address pool has a generated name,
+// such as services-ipv4-4, that does not say what the VIP is for.
 func fillUsedBy(vips []VIP, leases []ipam.Lease) {
-	// A lease assigns addresses (Served) to a Gateway or Service (Owner).
+	// In a lease, Owner is not an edge host, but the Gateway or Service that got the addresses in Served.
 	usersByAddress := map[string][]string{}
 	for _, lease := range leases {
 		for _, served := range lease.Served {
@@ -64,24 +64,24 @@ func fillUsedBy(vips []VIP, leases []ipam.Lease) {
 	}
 }
 
-// rankCandidates lists the hosts that have the VIP configured. Eligible hosts come first, in election order. Each entry of v.Views is
-// one host's report about the VIP.
+// rankCandidates lists the hosts that have the VIP configured. The hosts that could own it come first, in election order. The others
+// follow, each with the reason why it could not.
 func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {
 	var eligible []election.Candidate
 	var ineligible []Candidate
-	for _, view := range v.Views {
+	for _, view := range v.Views { // each view is one host's report about the VIP
 		host := hosts[view.Host]
 		_, reason := memberHealth(host) // why the host is not fully healthy, or ""
-		isHealthy := host.Alive && host.Ready && !host.Leaving
+		isServing := host.Alive && host.Ready && !host.Leaving
 		// view.Able is true if the host's link is up, its kernel accepts the address, and no administrator has released the VIP.
-		if isHealthy && view.Able {
+		if isServing && view.Able {
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining,
 				Level: host.Grade.Grade.Level(), // the host's health grade as a number: 0 is healthy, and higher is worse
 			})
 			continue
 		}
-		if isHealthy {
+		if isServing { // so the host is ineligible only because view.Able is false
 			reason = "it cannot take the address; 'headgate vip status' there says why"
 			if view.Host == self {
 				reason = v.Obstacle // the exact obstacle, such as a link that is down, is only known for this host

@@ -168,15 +168,15 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
-		// The session fails if the router is silent for the detection time. The silence is measured up to the start of a read, not up to its end.
-		// The reason is that this process may be paused, say for a second. Its read then times out although the router's packets are waiting,
-		// which must not count as silence. The next read finds those packets.
+		// The session fails if the router is silent for the detection time. Only the time before readStart counts as silence, because this
+		// process may be paused during the read, say for a second. The read then times out although the router's packets are waiting in the
+		// socket. The next read finds them, and the session stays up.
 		readStart := time.Now()
 		timeout := max(time.Until(s.nextWakeup()), time.Millisecond) // With a deadline in the past, the read would not even be attempted.
 		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout))      // fails only after ctx is canceled
 		n, err := in.Read(buffer)
-		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other errors
-		// are ignored, because they stem from ICMP messages about earlier packets.
+		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other read errors
+		// only report ICMP messages about earlier packets, and are ignored.
 		hasFailed := false
 		if err == nil {
 			hasFailed = l.handlePacket(buffer[:n])

@@ -22,9 +22,9 @@ const maxTimeout = time.Minute
 //
 // The struct is sent to the proxy's Lua code as JSON. The tag `show` says how much of a field may be displayed to users.
 type Server struct {
-	// Upstream is the server's upstream. It is "" if a route of this gateway itself serves the URL.
+	// Upstream is the server's upstream. It is "" if the URL leads back to this gateway, where one of its own routes serves it.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
-	// Class is the Ingress class in which to look for the route, if a route of this gateway serves the URL.
+	// Class is the Ingress class in which to look for that route.
 	Class *model.ClassName `json:"class,omitzero" show:"plain"`
 	// For the URL https://auth.test/check?app=shop, TLS is true, Host is "auth.test" and Target is "/check?app=shop".
 	TLS       bool           `json:"tls"`
@@ -63,7 +63,7 @@ type Server struct {
 type (
 	headerPair      = [2]string // the name and the template of the value
 	statusAndTTL    = [2]int64  // an HTTP status, and for how many milliseconds it is cached
-	keepaliveLimits = [3]int64
+	keepaliveLimits = [3]int64  // indexed by the constants below
 )
 
 // The indexes of keepaliveLimits.
@@ -145,9 +145,9 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Many paths need the same list, so ParseOnce caches it for each version of the ConfigMap. The list also depends on s.Headers, so
-	// ParseOnce needs an additional cache key for them. A slice cannot be a key, so the pointer s.URL stands in for it. That works because
-	// s.URL and s.Headers are always allocated together, whenever an Ingress is parsed.
+	// Many paths need the same list, so ParseOnce caches it for each version of the ConfigMap. The list also includes s.Headers, so the cache
+	// key must identify those too, but a slice cannot be a key. The pointer s.URL serves instead. Each parse of an Ingress allocates both
+	// anew, so the same pointer means the same headers.
 	ownHeadersIdentity := s.URL
 	headers, err := filter.ParseOnce(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
 		var headers []headerPair

@@ -22,14 +22,15 @@ func Kind() filter.Kind {
 		Prototype: Filter{},                // identifies the Go type of the settings
 		Access:    filter.Restricts,        // The filter is an access check.
 		Module:    "forwardauth.ext_authz", // the Lua module that runs it
-		// FieldsIrrelevantToAccess names the JSON fields that do not change who is admitted: the rewritten path, and the nginx location that
-		// forwards the call. Both are part of the call.Call in a Check.
+		// A change of these JSON fields does not count as a change of who is admitted. Both are in the call.Call of a Check: "path" is the
+		// rewritten path, and "profile" is the nginx location that forwards the call.
 		FieldsIrrelevantToAccess: []string{"path", "profile"},
 		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule), // fromRule parses filters of this type
 	}
 }
 
-// Filter implements Gateway API's ExternalAuth. It admits a request only if every server approves it.
+// Filter implements Gateway API's ExternalAuth. All ExternalAuth filters of a rule are merged into one Filter, with one Check for each. It
+// admits a request only if every server approves it.
 type Filter struct {
 	Checks []Check `json:"checks"`
 }
@@ -91,13 +92,13 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	r.Add(Filter{[]Check{check}})
 }
 
-// MergeAfter implements filter.Merger. before holds the filters that precede f in the rule. If one of them is an ExternalAuth filter, the
-// result has its checks, followed by those of f. Each check of f sees the request as the earlier filters have changed it.
+// MergeAfter implements filter.Merger. before holds the filters that precede f in the rule. If they include an ExternalAuth Filter, the
+// result has that filter's checks, followed by those of f.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	merged, _ := model.FilterOf[Filter](before)
 	merged.Checks = slices.Clip(merged.Checks) // makes append copy the slice, so that the earlier filter stays unchanged
 	for _, check := range f.Checks {
-		check.ApplyEarlierFilters(before)
+		check.ApplyEarlierFilters(before) // so that the server sees the path and headers as the earlier filters leave them
 		merged.Checks = append(merged.Checks, check)
 	}
 	return merged

@@ -37,9 +37,11 @@ const (
 	rise     = 3 // consecutive successes that mark it as healthy again
 )
 
-// slowTimeout replaces timeout for a server that is marked as down but accepts connections. Suppose that a slow etcd makes all API
-// servers miss the normal timeout, and one of them is also shutting down. All are marked as down, but some must still get the traffic.
-// Waiting longer reveals which servers say "ready", and selectPeers prefers those. A late response still counts as a failure.
+// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A response that comes after timeout still
+// counts as a failure, but shows that the server is only slow.
+//
+// That matters if all servers are down. Suppose that a slow etcd makes all API servers miss the timeout, and one of them is also shutting
+// down. Some must still get the traffic. Waiting longer reveals which of them say "ready", and selectPeers prefers those.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
@@ -91,8 +93,8 @@ func (b *Balancer) Run(ctx context.Context, apply func(context.Context)) error {
 	}
 }
 
-// AddTo returns a copy of the desired forwarding state with the control plane's services added. It removes all other services on the
-// VIP, so that no Kubernetes object can use that address, even if the daemon runs with an older configuration.
+// AddTo returns a copy of desired, the services that the kernel should forward, with the control plane's services added. It removes all
+// other services on the VIP, so that no Kubernetes object can use that address, even if the daemon runs with an older configuration.
 func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 	services := make(map[forward.Key]*forward.Service, len(desired.Services)+1)
 	maps.Copy(services, desired.Services)
@@ -110,7 +112,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 
 // selectPeers returns the endpoints of a port that get new connections. It takes the first of these groups that is not empty:
 //  1. healthy endpoints,
-//  2. endpoints that are only slow, or are recovering,
+//  2. endpoints that are marked as down although their last check said "ready": late, or not yet rise times in a row,
 //  3. endpoints that accept connections but are not ready,
 //  4. all endpoints.
 //

@@ -18,7 +18,7 @@ type checkResult struct {
 	err           error // nil if the endpoint is healthy
 	connected     bool  // the TCP connection was established
 	status        int   // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
-	authenticated bool  // the request carried the credentials
+	authenticated bool  // the request was sent with the credentials, whether or not the server accepted them
 }
 
 func (r checkResult) accessDenied() bool {
@@ -47,12 +47,12 @@ func (r checkResult) String() string {
 	return "not checked yet"
 }
 
-// check decides whether an endpoint is healthy. Distributions such as k3s refuse anonymous requests for /readyz. So a server that responds
-// with 401 or 403 counts as alive, unless the credentials are known to be valid.
+// check decides whether an endpoint is healthy. A status of 200 from /readyz means that it is. A 401 or 403 says nothing about readiness,
+// because distributions such as k3s refuse anonymous requests, and this host's credentials may be missing or expired. Such a server
+// therefore counts as healthy too, unless it has refused credentials that another API server accepts.
 func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
 	creds, provenValid := b.credentialsFor(endpoint)
 	r := b.requestReadiness(ctx, endpoint, creds)
-	// If another server accepts the credentials, this server has no excuse for a 401 or 403, and must respond with 200.
 	mustBeReady := provenValid && r.authenticated
 	if r.authenticated && r.accessDenied() {
 		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
@@ -94,8 +94,8 @@ func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort
 	if r.err != nil {
 		return r
 	}
-	// tlsConfig also works on nil credentials. During the handshake, it sets r.authenticated through the pointer, but only if the
-	// server's certificate belongs to the cluster. Other servers never get the token.
+	// Credentials may go only to a server whose certificate belongs to the cluster. The handshake succeeds with any server, and sets
+	// r.authenticated if the certificate is the right one. With nil credentials, r.authenticated stays false.
 	secure := tls.Client(conn, creds.tlsConfig(&r.authenticated))
 	r.err = secure.HandshakeContext(ctx)
 	if r.err != nil {

@@ -87,13 +87,14 @@ func (c *Client) Ready() <-chan struct{} { return c.ready }
 // session tracks the exchange with one instance of the VIP process.
 type session struct {
 	sent    *reach.Desired // the last desired state that the process has received
-	version string         // the version of the last observed state that the process has reported
+	version string         // identifies the last observed state; a long poll waits for a state with another version
 }
 
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
 	var s session
-	var nextReport time.Time // when a failure is published next
+	// nextReport is the earliest time at which a failure is published. It starts at zero, so a failure of the first call is published at once.
+	var nextReport time.Time
 	wait := minRetry
 	connected := false
 	for ctx.Err() == nil {
@@ -107,8 +108,7 @@ func (c *Client) Run(ctx context.Context) error {
 			continue
 		}
 		// If the connection has just been lost, the VIP process is probably restarting. Reset the session, so that the desired state is sent
-		// again, and wait for restartGrace before reporting the failure. If there never was a connection, nextReport is zero, so the failure is
-		// reported at once.
+		// again, and report the failure only if it lasts for restartGrace.
 		if connected {
 			s = session{}
 			connected = false
@@ -133,7 +133,8 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	defer cancel()
 	c.mu.Lock()
 	desired := c.desired
-	alreadySent := desired == s.sent // Set stores a new pointer for each new state
+	// Set stores a new pointer for each new state. Before the first Set, both pointers are nil, so there is nothing to send either.
+	alreadySent := desired == s.sent
 	// Let Set interrupt a long poll, but never a PUT. The VIP process might still apply a cancelled PUT after the next one, and would
 	// then be left with the older state.
 	if alreadySent {
@@ -155,8 +156,9 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if err != nil {
 		return errors.Join(err, ctx.Err()) // ctx.Err() tells Run if the call was only interrupted.
 	}
-	// The VIP process can restart between two calls without any error here. The header then says that it has received no desired state,
-	// and has only inherited its predecessor's routes. Reset the session, so that the next exchange sends the state again.
+	// The VIP process can restart between two calls without causing an error here. The new process then sets inheritedHeader, which says that
+	// it has received no desired state and only keeps its predecessor's routes. Reset the session, so that the next exchange sends the state
+	// again.
 	if desired != nil && header.Get(inheritedHeader) == "true" {
 		*s = session{}
 		return nil

@@ -78,12 +78,13 @@ func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 		}
 		r := reach.Route{
 			To:        hostnet.Prefix(kernelRoute.Dst), // a pod network, such as 10.244.1.0/24
-			Via:       hostnet.Addr(kernelRoute.Gw),    // the node that has these pods
+			Via:       hostnet.Addr(kernelRoute.Gw),    // the node that has these pods; corrected below for a tunnel
 			Interface: link.Attrs().Name,
 			Source:    hostnet.Addr(kernelRoute.Src),
 		}
-		// For a route through a tunnel, r.Via is only a placeholder so far. The device's neighbour table maps it to a MAC address, and the
-		// forwarding table maps that MAC address to the node's address.
+		// In a route through one of our VXLAN devices, the kernel's gateway is not the node, but a placeholder such as 10.244.1.0. Find the node
+		// as the kernel does: the device's neighbour table maps the placeholder to a MAC address, and its forwarding table maps that MAC address
+		// to the node's address.
 		if d := s.devices[r.Interface]; d != nil {
 			mac := d.macByGateway[r.Via]
 			r.Via = d.nodeByMAC[mac]

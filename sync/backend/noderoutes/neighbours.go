@@ -20,8 +20,8 @@ import (
 // interval). It is declared dead 3.5 s (seven checks) later.
 const (
 	checkInterval = 500 * time.Millisecond
-	// freshCentiseconds is how long after a confirmation a node needs no probe. TCP traffic confirms a neighbour, so busy nodes are never
-	// probed.
+	// freshCentiseconds is how long a node needs no probe after the kernel has confirmed that it is reachable. The unit, 10 ms, is that of the
+	// neighbour table. An ARP or NDP reply confirms a node, and so does TCP traffic, so busy nodes are never probed.
 	freshCentiseconds = 60
 	// deadAfterChecks is the number of consecutive checks without a reply after which a node is dead. The kernel receives the replies, so
 	// if this process lacks CPU time, detection is delayed but never wrong.
@@ -130,7 +130,7 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 // advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
 // returns the netlink request that starts it.
 func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
-	// The request repeats the entry's router flag, which it would otherwise clear.
+	// Setting the state NUD_PROBE makes the kernel probe. The request would clear the entry's router flag unless it repeats that flag.
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	isStatic := entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0
 	managedByOtherProgram := entry.Flags&unix.NTF_EXT_LEARNED != 0 || entry.FlagsExt != 0
@@ -146,7 +146,8 @@ func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
 		return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, nil
 	}
-	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
+	// The entry is missing, FAILED (no reply came) or INCOMPLETE (the address is being resolved). INCOMPLETE is no sign of life, because any
+	// packet for the node turns a FAILED entry into an INCOMPLETE one. So count the check as unanswered, and send NTF_USE, which makes the
 	// kernel resolve the address again.
 	if n.unanswered >= deadAfterChecks {
 		n.verdict = reach.NeighbourDead

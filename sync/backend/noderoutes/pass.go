@@ -15,15 +15,17 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// reconcilePass makes the kernel's routes to pods match the desired routes, once. An example is "10.244.1.0/24 via the node
-// 10.0.0.21". It writes only the differences, and adds new routes before it removes old ones. All routes that headgate installs have
-// the same metric, the constant Metric, which netlink calls Priority. headgate recognizes its own routes by their protocol number.
+// reconcilePass makes the kernel's routes to pods, such as "10.244.1.0/24 via the node 10.0.0.21", match the desired routes, once. It
+// writes only the differences, and adds new routes before it removes old ones.
+//
+// A route is "ours" if it has headgate's protocol number. We install every route with the same metric, the constant Metric, which netlink
+// calls Priority.
 type reconcilePass struct {
 	*kernel                   // the netlink sockets, and yield, which lets this real-time process pause
 	current   kernelState     // the kernel's state at the start of the pass
 	validator *routeValidator // rejects routes that could cut this host off
 
-	ownRoutesByDestination map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
+	ownRoutesByDestination map[netip.Prefix]*netlink.Route // for each destination, the first of our existing routes that has our Metric
 	hasForeignRoute        map[netip.Prefix]bool           // destinations for which another program's route has our Metric
 	tunnels                map[tunnelID]*tunnel            // the VXLAN devices that the desired routes need
 
@@ -68,8 +70,8 @@ func (p *reconcilePass) indexExistingRoutes() {
 	}
 }
 
-// installedFirst moves the routes that are already installed to the front. If two VXLAN routes conflict, for example because their nodes
-// have the same MAC address, the first one wins. So a new route cannot displace a working one.
+// installedFirst moves the routes that are already installed to the front, so that a new route cannot displace a working one. The order
+// matters if two VXLAN routes conflict, for example because their nodes have the same MAC address: the first one wins.
 func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
 	if len(p.current.devices) == 0 { // there are no VXLAN devices, so the order does not matter
 		return routes
@@ -132,9 +134,10 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
 		state, wanted := p.states[to]
-		// isIndexed is false for a second route to the same destination, and for a route with another metric.
-		isIndexed := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i]
-		if wanted && state.Error == "" && isIndexed {
+		// install has checked or replaced only the route in ownRoutesByDestination. Any other route of ours to that destination is a leftover,
+		// such as one with another metric.
+		isInUse := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i]
+		if wanted && state.Error == "" && isInUse {
 			continue
 		}
 		p.yield()

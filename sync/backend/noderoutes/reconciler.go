@@ -34,19 +34,21 @@ type Config struct {
 	// LowerPriority makes this host a less preferred owner of VIPs. The daemon asks for that if the host cannot reach most nodes. The
 	// function is called whenever the reason, why, changes. An empty reason restores the normal priority.
 	LowerPriority func(ctx context.Context, why string)
-	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
+	// ResetForwarded ends the TCP connections that the kernel forwards to abandoned endpoints: those that the cluster has removed, and whose
+	// node is dead. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
 	// Yield is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
 	Yield func()
 	Log   *slog.Logger
 }
 
-// desiredStateTTL is how long the daemon's requests to watch nodes, abort connections and lower the priority stay in force after its last
-// contact. Without a limit, a dead daemon would leave them in force forever. The desired routes never expire.
+// desiredStateTTL limits how long three parts of the desired state stay in force after the daemon's last request: the nodes to watch, the
+// connections to abort, and the lower priority. Without it, a dead daemon would leave them in force forever. The desired routes never
+// expire.
 const desiredStateTTL = time.Minute
 
-// Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
-// compares the desired routes with the kernel's, and applies the differences.
+// Reconciler manages headgate's routes in the network namespace in which it was created. It recognizes them by their routing protocol
+// number, hostnet.Protocol. In each pass, it compares the desired routes with the kernel's, and applies the differences.
 type Reconciler struct {
 	config         Config
 	kernel         *kernel
@@ -55,7 +57,7 @@ type Reconciler struct {
 	aborter        *connectionAborter // aborts the proxy's connections to dead nodes
 	saveRequests   chan struct{}      // signals that desired must be saved; capacity 1
 	ended          chan struct{}      // closed when Run returns
-	lastPassFailed bool               // used to log only the first of several failures, and to repeat a failed pass in full
+	lastPassFailed bool               // if set, the next pass may not be skipped, and its failure is not logged again
 
 	// mu guards the fields below. desired is the state that the daemon asks for, and observed is the state that is reported back to it. Their
 	// slices and maps are replaced, never modified.
@@ -143,7 +145,7 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	previousRoutes := reconciler.observed.Routes
 	reconciler.mu.Unlock()
 	isFirstPass := previousRoutes == nil
-	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
+	// Skip the pass, and with it the reading of the routing table, if no route is installed or desired, and no node is watched.
 	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
 	if nothingToManage && !isFirstPass && !reconciler.lastPassFailed {
 		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes) // still marks the generation as applied
@@ -167,8 +169,8 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 }
 
 // inheritedRoutes returns the routes to keep until the daemon sends a desired state. After a reboot, only the stored routes exist. After a
-// mere restart, the kernel still has its routes, and they take precedence: the previous process may have installed a new route, and been
-// killed before it could store it.
+// restart of the VIP process, the kernel still has the installed ones. Those take precedence, because the previous process may have been
+// killed after it had installed a new route, but before it had stored it.
 func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
 	var routes []reach.Route
 	for _, s := range installed {
@@ -208,9 +210,9 @@ func (reconciler *Reconciler) notifyWaiters() {
 	reconciler.updated = make(chan struct{})
 }
 
-// timeUntilNextCheck returns the time until the next neighbour check, which runs at each multiple of checkInterval (500 ms). After a late
-// check, the next multiple may be only milliseconds away. A node could not reply that fast, so its reply would wrongly count as missed.
-// Such a multiple is therefore skipped.
+// timeUntilNextCheck returns the time until the next neighbour check. Checks run at each multiple of checkInterval (500 ms), but a multiple
+// that is less than half an interval away is skipped. Otherwise a late check could be followed by another within milliseconds, and a node
+// that had no time to reply would count as silent.
 func timeUntilNextCheck() time.Duration {
 	wait := tick.Until(checkInterval)
 	if wait < checkInterval/2 {
@@ -240,7 +242,7 @@ func (reconciler *Reconciler) monitor(ctx context.Context) {
 			reconciler.config.LowerPriority(ctx, lowerPriorityReason)
 		}
 		reconciler.checkNeighbours(desired, host)
-		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
+		// Abort the stuck connections to pods and nodes that have stopped responding, and all connections to abandoned endpoints.
 		reconciler.aborter.abortStuck(desired.Unreachable)
 		reconciler.aborter.abortAbandoned(desired.Abandoned)
 	}

@@ -15,9 +15,11 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// This file lets this host reach pods through flannel's VXLAN network. A route such as "10.244.1.0/24 on the node 10.0.0.21" needs
-// a VXLAN device and two table entries (see tunnelEntries). A reconcilePass is one run that makes the kernel match the desired routes:
-// it calls prepareTunnel for each such route, which fills p.tunnels, and then removeUnusedTunnels.
+// This file lets this host reach pods through flannel's VXLAN network. For example, to reach the pods 10.244.1.0/24 on the node 10.0.0.21,
+// the kernel needs a VXLAN device, and one entry in each of that device's two tables (see tunnelEntries).
+//
+// A reconcilePass is one run that makes the kernel match the desired routes. It calls prepareTunnel for each tunnelled route, which records
+// in p.tunnels what is needed. Then it calls removeUnusedTunnels to delete the rest.
 
 // maxTunnels limits the number of VXLAN devices, because their parameters come from Node objects. A cluster needs one per address family.
 const maxTunnels = 4
@@ -57,7 +59,8 @@ type device struct {
 	tunnelEntries
 }
 
-// tunnel is a device that the desired routes need, together with the entries that it should have.
+// tunnel is a device that the desired routes need. wanted holds the entries that it should have, while the entries in device are those that
+// the kernel has.
 type tunnel struct {
 	device *device
 	err    error // set if the device could not be created or configured
@@ -111,7 +114,8 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
 }
 
-// gatewayAddress chooses the "via" address of a tunnelled route. No packet is addressed to it: it is only the key in the neighbour table.
+// gatewayAddress chooses the gateway of the kernel's route through a tunnel. It is not the node's address, r.Via, but a placeholder. No
+// packet is addressed to it: the kernel only uses it to look up the node's MAC address in the neighbour table.
 func gatewayAddress(r reach.Route, mac net.HardwareAddr) netip.Addr {
 	if !r.Via.Is6() {
 		return r.To.Addr() // the first address of the pod network

@@ -18,8 +18,8 @@ const (
 	stopTimeout  = 5 * time.Second
 )
 
-// Managed runs the stream process (the TCP and UDP proxy) on hosts where systemd does not. It starts the process from the daemon's own
-// binary when the first stream needs it. The process outlives the daemon, unless StopWithDaemon is set.
+// Managed runs the stream process on hosts where systemd does not. It starts the process from the daemon's own binary as soon as the
+// process has something to serve. The process outlives the daemon, unless StopWithDaemon is set.
 type Managed struct {
 	// Args are the command-line arguments of the process. LogPath is the path of its log file.
 	Args    []string

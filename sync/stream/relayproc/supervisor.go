@@ -1,6 +1,7 @@
-// Package relayproc is the part of the daemon that configures the stream process (package relay), which proxies TCP, UDP and TLS. It
-// turns the model into a table, which is the configuration of that process, and stores and sends the table. It also reports the
-// streams that are not served and, in managed mode, starts the process.
+// Package relayproc is the part of the daemon that configures the stream process, which proxies TCP, UDP and TLS. The package relay
+// implements that process. relayproc turns the model into a table, which is the configuration of the process, and stores and sends the
+// table. It also reports the streams that are not served. On a host where systemd does not run the process (managed mode), it starts the
+// process too.
 package relayproc
 
 import (
@@ -38,8 +39,8 @@ type Config struct {
 	Dir, File string
 	// AccessLog returns the path of the access log for streams.
 	AccessLog func() string
-	// Managed makes the daemon start the process itself. It is nil if systemd runs the process; onDaemonExit and createAccessLog then
-	// do nothing.
+	// Managed makes the daemon start the process itself. It is nil if systemd runs the process. Its methods onDaemonExit and createAccessLog
+	// may still be called then, and do nothing.
 	Managed *Managed
 	Log     *slog.Logger
 }
@@ -51,7 +52,7 @@ type Supervisor struct {
 	wake, changed chan struct{}
 
 	mu           sync.Mutex    // guards the next six fields
-	startupTable *desiredTable // the table from the file, until the first Apply
+	startupTable *desiredTable // the table from the file, for ExcludeStoredPeers; nil after the first Apply
 	desired      *desiredTable
 	streamErrors map[relay.Key]string // why each failing stream is not served
 	failures     int                  // consecutive failed syncs
@@ -59,9 +60,9 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	lastAttempted, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
+	lastAttempted, stored *desiredTable // the table that was last sent, successfully or not, and the table that the file has
 	storeFailed           bool          // the last write to the file failed, which has been logged
-	settledEmpty          *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
+	settledEmpty          *desiredTable // a table without streams that needs no more syncs, because the process has it or is not running
 }
 
 // desiredTable is one version of the table that the stream process should serve.
@@ -123,6 +124,7 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	tried := supervisor.desired.firstAttemptDone
 	responsive := supervisor.failures == 0
 	supervisor.mu.Unlock()
+	// Do not wait for a process whose last sync has failed.
 	if responsive {
 		select {
 		case <-tried:
@@ -171,11 +173,11 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
-	// The process may already have this table, if it was sent before or comes from the file. Ask the process in these cases. status.Table is
-	// the hash of the table that the process serves, or "" if it has none.
+	// If this table was sent before, or comes from the file, the process may already have it. So ask first. status.Table is the hash of the
+	// table that the process serves, or "" if it has none.
 	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
-			// A table from the file must not replace the table of a running process, which is at least as new.
+			// The file only serves to start a process that has no table. A table that the process already serves is at least as new.
 			keepRunningTable := want.fromDisk && status.Table != ""
 			if status.Table == want.hash || keepRunningTable {
 				return status, nil

@@ -21,8 +21,8 @@ const (
 	// the time to look it up.
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
-	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only half
-	// of the routes map, so that there is always room for real faults.
+	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, get a new entry in
+	// the routes map only while it is less than half full. So there is always room for real faults.
 	maxRemembered = 10_000
 	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
@@ -35,13 +35,13 @@ type failureGroup struct {
 	Route  string         `json:"route"`  // the label of the route
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
-	// Endpoints is the set of backend addresses at which the requests failed. It is set only for the class failure.Fault.
+	// Endpoints is the set of backend addresses at which the requests failed. It is set only if the reason is a fault (see class).
 	Endpoints map[string]bool `json:"endpoints"`
 	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.
 	Overflow bool            `json:"overflow"`
 	Samples  []failureSample `json:"samples"`
 
-	class failure.Class // derived from Reason; a Fault means that something is broken, while Routine covers failures such as 404
+	class failure.Class // derived from Reason: Fault means that something is broken, and Routine covers normal failures such as 404
 }
 
 // failureSample describes one failed request. Most of its strings come from the client, and cannot be trusted.
@@ -77,8 +77,8 @@ type routeAndReason struct {
 	reason failure.Reason
 }
 
-// failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer: step n uses the slot n %
-// recentSteps, and the slot's field number says which step it currently holds.
+// failureCounts counts the failures of one route and reason in each 10-second step. steps is a ring buffer. The slot for a step is its
+// number modulo recentSteps, and each slot stores the number of the step that it currently holds.
 type failureCounts struct {
 	steps         [recentSteps]struct{ number, count uint32 }
 	lastFailureAt time.Time
@@ -259,7 +259,8 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 			sums[k] = s
 		}
 	}
-	// The sums above count only the requests of hosts that have reported failures. Use the total of all hosts where it is known.
+	// So far, Requests lacks the hosts on which the route has not failed, because they sent no summary for it. routes has the total of all
+	// hosts, but only for the top routes. Use that total where it is known.
 	requests := map[RouteKey]uint64{}
 	for label, sum := range routes {
 		requests[ParseLabel(label)] = uint64(sum.Requests)

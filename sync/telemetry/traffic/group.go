@@ -24,8 +24,8 @@ import (
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
 	fetchTimeout = 1500 * time.Millisecond
-	// stepsPerResponse limits the history in one response to half an hour. Messages between hosts have a maximum size, and this limit leaves
-	// more than half of it for routes.
+	// stepsPerResponse limits the history in one response to half an hour. A message between hosts has a maximum size. With this limit, the
+	// steps fill less than half of a message, and the rest is free for routes.
 	stepsPerResponse = hourRingSteps / 2
 	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
@@ -90,11 +90,12 @@ type statsHeader struct {
 	Failures []failure.Summary `json:"failures,omitempty"`
 }
 
-// statsResponse builds the response to another host's request. It includes the oldest requested steps first, and as many routes as fit.
+// statsResponse builds the response to another host's request. It holds up to stepsPerResponse steps from request.Since on, and as many of
+// the top routes as fit.
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	// Before the first poll of the proxy, use the current time.
+	// polledAt is when the daemon last fetched the counts from the proxy. It is zero before the first time.
 	currentStep := stepOf(cmp.Or(m.polledAt, time.Now()))
 	hour := ring(m.hour[:])
 	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: hour.sumWindow(currentStep)}}
@@ -109,8 +110,8 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 			response.Head.StepCount++
 		}
 	}
-	var headBytes int // the size of the variable parts of the JSON header
-	response.Head.Failures, headBytes = m.sharedFailures()
+	var headBytes int                                      // the size of the variable parts of the JSON header
+	response.Head.Failures, headBytes = m.sharedFailures() // the summaries of failed requests that other hosts get to see
 	m.appendTopRoutes(&response, request.RouteLimit, currentStep, headBytes)
 	return response
 }
@@ -139,10 +140,10 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 	}
 }
 
-// update brings the copy up to date. One response holds at most stepsPerResponse steps, so update calls fetch repeatedly until it has
-// received the newest step. It starts a few steps before the newest known step, because those steps were still incomplete at the last
-// update.
+// update brings this copy of a host's statistics up to date. One response holds at most stepsPerResponse steps, so update calls fetch until
+// it has received the newest step.
 func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
+	// Fetch the last few known steps again, because they may still have been incomplete at the previous update.
 	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
 	for {
 		response, err := fetch(statsRequest{Since: since, RouteLimit: routeLimit})
@@ -201,7 +202,8 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 	// The fetch is not canceled with this caller, because other callers will use the cached result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
-	// Keep every host that has data from the last hour, and mark it as Unavailable. The fetch below clears that mark for current members.
+	// Carry over each host that has data from the last hour. Assume for now that it has left the group. If it is still a member, the fetch
+	// below overwrites Unavailable and the routes.
 	others := map[string]*hostStats{}
 	for name, s := range g.others {
 		if s.newestStep+hourSteps > stepOf(time.Now()) {
@@ -270,8 +272,8 @@ func (t *total) add(c counts, seconds float64) {
 	t.rate += float64(c.Requests) / max(1, seconds)
 }
 
-// figures computes rates and percentiles. counts.figures divides the requests by a period, so this method derives the period from the
-// summed rate. For example, 600 requests at 20 per second give 30 seconds.
+// figures computes rates and percentiles. counts.figures needs a single period to divide by, so this method passes the period that gives
+// the summed rate. For example, 600 requests at 20 per second give 30 seconds.
 func (t *total) figures() Figures {
 	seconds := float64(t.Requests) / t.rate
 	return t.counts.figures(seconds)
