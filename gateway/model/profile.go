@@ -57,8 +57,8 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The route's
 	// "delivery" filter sets both for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters means "only Gateway API filters". It does not enable filters; Steps does, and is set too. These filters never hash passwords, so
-	// the profile does not need the thread pool that Basic authentication uses.
+	// Filters means "only Gateway API filters". Those never hash passwords, so the profile does not need the thread pool that Basic
+	// authentication uses. The flag that enables filters is Steps, which is set too.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter adds the Lua phase in which filters see the body of a response. It needs Steps.
 	BodyFilter bool `json:"BodyFilter,omitzero"`

@@ -112,7 +112,7 @@ func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
 
 // selectPeers returns the endpoints of a port that get new connections. It takes the first of these groups that is not empty:
 //  1. healthy endpoints,
-//  2. endpoints that are marked as down although their last check said "ready": late, or not yet rise times in a row,
+//  2. endpoints that are marked as down but said "ready" in their last check, because they are only slow, or are recovering,
 //  3. endpoints that accept connections but are not ready,
 //  4. all endpoints.
 //
