@@ -19,12 +19,12 @@ const (
 	// These are the rate and the duration of the endpoint changes that the method churn makes.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
-	// endpointChangesFactor is the number of measured endpoint changes per measured Ingress change. One garbage collection costs as much
-	// as a hundred endpoint changes, so a fair average must span several collections.
+	// endpointChangesFactor says how many more endpoint changes than Ingress changes are measured. Endpoint changes are so cheap that one
+	// garbage collection costs as much as a hundred of them. So a fair average needs enough changes to span several collections.
 	endpointChangesFactor = 30
 )
 
-// measureIngressChanges measures the daemon's CPU time per changed Ingress.
+// measureIngressChanges measures the daemon's CPU time per changed Ingress. In this file, site is the benchmark's Kubernetes API server.
 func measureIngressChanges(
 	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
 ) (err error) {
@@ -80,8 +80,9 @@ func cpuPerChange(
 		return 0, err
 	}
 	var pushes uint64
-	// checkSettled passes once all routes are served, and there was at least one push for every two changes. As a side effect, it updates
-	// pushes, cpuAfter and err, from which the result is computed.
+	// The daemon may still be working on the changes. So poll its status until all routes are served, and it has made at least one push for
+	// every two changes. Usually the first poll passes, and cpuAfter stays as it is. Each poll that fails reads cpuAfter again, and stores any
+	// error of that reading in err. checkSettled also sets pushes, for the division below.
 	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - statusBefore.Pushes
 		checkRouteCount := servesRoutes(results.routes)
@@ -89,7 +90,7 @@ func cpuPerChange(
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
-		if pending != nil { // The daemon is still working, so read its CPU time again.
+		if pending != nil {
 			cpuAfter, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending

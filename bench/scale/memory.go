@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	fewHosts = 500
+	fewHosts = 500 // the number of hostnames that measureMemoryWithFewHosts requests
 	// Once a minute, an nginx worker sweeps its metrics to remove those of deleted routes. sweepTime is long enough to include one sweep.
 	sweepTime = 65 * time.Second
 )
@@ -38,8 +38,8 @@ func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingClus
 	return err
 }
 
-// measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames.
-// That worker still has to report and sweep the metrics of all hostnames.
+// measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames. An earlier step has requested all
+// hostnames, and their metrics outlive the old worker. So the fresh worker still has to report and sweep all of them.
 func measureMemoryWithFewHosts(
 	ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements,
 ) (err error) {
@@ -83,7 +83,7 @@ func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, site *
 		if err != nil {
 			return stage.Memory{}, err
 		}
-		// Each Ingress has one hostname, and each hostname that has been requested has a line with this metric.
+		// Check that the scrape is complete. Each Ingress has one hostname, and an earlier step has sent a request to each of them.
 		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingressCount {
 			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingressCount)
 		}

@@ -29,9 +29,8 @@ func describeHost(object fields, refs References) []Part {
 	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	h.parts = []Part{{Settings: hostSettings}}
 	h.addPlainPaths(object)
-	// The prefixes over which a regex may win are in a nested object. For example, the regex "/api/v[12]" wins over the prefix "/api", because
-	// its literal start "/api/v" is longer. The nested object then holds the prefix "/api". It also lists the literal start of each regex of
-	// the host.
+	// A regex can win over a prefix. For example, "/api/v[12]" wins over "/api", because its literal start "/api/v" is longer. A host with
+	// such a pair has a nested object, which holds two things: the prefixes that can lose, and the literal start of each regex.
 	regexPrecedence := read[fields](object, fieldOutrankedPrefixes)
 	h.addPlainPaths(regexPrecedence)
 	h.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](regexPrecedence, fieldRegexPrefixes))
@@ -164,10 +163,10 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 // effectiveBodyLimit returns the largest request body that a route accepts, in bytes, or 0 if there is no limit.
 func effectiveBodyLimit(route fields, profile string, refs References) int64 {
 	if profile == "" {
-		// nginx.conf has a limit for the default profile, and the JSON does not repeat it.
+		// The JSON omits a limit that equals the limit of the default profile in nginx.conf.
 		return readOr(route, fieldMaxBody, refs.DefaultProfileBodyLimit)
 	}
-	return readOr(route, fieldMaxBody, int64(0))
+	return readOr(route, fieldMaxBody, int64(0)) // With any other profile, a missing field means that there is no limit.
 }
 
 // describeBackend says where requests go. An upstream's name already contains the Service, so the Service gets its own setting only if
@@ -183,7 +182,8 @@ func describeBackend(route fields, source model.Source) filter.Settings {
 	if isAvailable && len(backends) > 0 {
 		return filter.Settings{}.Add("backend", strings.Join(backends, " and "), "")
 	}
-	// A working route needs no backend if it redirects to another site, or if one of its filters responds.
+	// A route that is available although it has no backend sends a response itself. Either its rewrite redirects to another site
+	// (fieldRewriteOrigin), or one of its filters (fieldSteps) responds.
 	respondsItself := route[fieldRewriteOrigin] != nil || route[fieldSteps] != nil
 	var backend string
 	switch {

@@ -45,7 +45,7 @@ func describeUpstream(upstream fields) []Part {
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// AddComputed marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.AddComputed("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
-	hasBackupEndpoints := read[bool](upstream, fieldReserve) // The draining endpoints take over if no ready endpoint is available.
+	hasBackupEndpoints := read[bool](upstream, fieldReserve) // Requests go to the Service's ClusterIP, and the pods are only a fallback.
 	settings = settings.AddComputed("endpoints in reserve", strconv.FormatBool(hasBackupEndpoints))
 	settings = settings.AddComputed("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
 	return slices.Concat([]Part{{Settings: settings}}, describeClusters(upstream), describePeers(upstream))
@@ -155,7 +155,7 @@ func describePeers(upstream fields) []Part {
 	draining := read[[]string](upstream, fieldDraining)
 	down := read[[]string](upstream, fieldDown)
 	weights := read[[]int64](upstream, fieldWeights)
-	pods := read[[]string](upstream, fieldPods) // for a NodePort with a single pod behind it, the address of that pod
+	pods := read[[]string](upstream, fieldPods) // for each endpoint that is a NodePort, the address of the pod behind it, or ""
 	clusters, clusterIndexByAddress := readClusters(upstream)
 	var parts []Part
 	for i, address := range append(ready, draining...) {

@@ -23,10 +23,10 @@ const (
 	fieldUnavailable      = "unavailable" // the route responds with an error
 	fieldAllowListWrapper = "guarded"     // wraps a route that has an IP allow-list
 	fieldFilterWrapper    = "stepped"     // wraps a route that has filters
-	fieldStored           = "stored"      // marks filters that reference a separately stored access check
+	fieldStored           = "stored"      // a dummy filter; present if an access check of the route is stored as a separate object
 	fieldLoginHosts       = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
 	fieldSteps            = "steps"       // the route's filters
-	fieldOptional         = "optional"    // all filters of the route are optional
+	fieldOptional         = "optional"    // the route may be served without its filters until nginx has been reloaded
 	fieldClients          = "clients"     // the name of the IP allow-list
 	fieldRewriteOrigin    = "origin"      // the other site to which a rewrite redirects
 	fieldRewrite          = "rewrite"
@@ -50,7 +50,8 @@ const (
 	fieldTraceOff   = "traceOff"
 	fieldTraceTrust = "traceTrust" // trust the client's traceparent header
 	fieldTraceName  = "traceName"
-	fieldSource     = "source" // the Kubernetes object that defines the route
+
+	fieldSource = "source" // the Kubernetes object that defines a route, and its Service
 
 	// Fields of an upstream, which is the port of a Service. Its endpoints are called peers.
 	fieldAlgorithm     = "algorithm"
@@ -65,11 +66,11 @@ const (
 	fieldSlowStartMs   = "slowStartMs"
 	fieldPeers         = "peers"
 	fieldDraining      = "draining"
-	fieldPods          = "pods"        // the pod behind each endpoint that is a NodePort
+	fieldPods          = "pods"        // for each endpoint that is a NodePort, the address of the pod behind it
 	fieldDown          = "down"        // unhealthy endpoints
 	fieldReconnectMs   = "reconnectMs" // a short connect timeout, after which the proxy opens a new connection
-	fieldReserve       = "reserve"     // the draining endpoints serve as fallbacks
-	fieldOutside       = "outside"     // some endpoints may not be pods
+	fieldReserve       = "reserve"     // "peers" has only the Service's ClusterIP, and "draining" has the pods as a fallback
+	fieldOutside       = "outside"     // some endpoints may be outside the cluster, as with an ExternalName Service
 	fieldClusters      = "clusters"
 
 	// Fields of an upstream's "clusters", for a Service whose endpoints are in several Kubernetes clusters.
@@ -91,7 +92,7 @@ const (
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
 	fieldCanaryPrefix    = "mark" // a prefix for the cookie values of a canary
-	fieldBackendPort     = "port"
+	fieldBackendPort     = "port" // the name of the Service's port, which is needed to make the same cookie values as ingress-nginx
 
 	// Fields of an upstream's concurrency limits, ejection settings and retry budget.
 	fieldRequestsPerPeer     = "peer" // the most concurrent requests per endpoint

@@ -12,8 +12,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeFilters writes a route's filters into the route's JSON for nginx, as "steps": {kind: settings}. If all filters are optional, it
-// adds "optional": true. The proxy may then serve the route without its filters, until a reload of nginx has made them available.
+// encodeFilters writes a route's filters into the route's JSON for nginx, as "steps": {kind: settings}.
+//
+// A filter may need a reload of nginx before it can run. If the route can do without all of its filters until then, as it can without a
+// cache, encodeFilters adds "optional": true. The proxy then serves the route in the meantime.
 func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
 		j.trueField(fieldOptional)
@@ -24,8 +26,9 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 			j.buf = filter.Append(j.buf, f) // appends the filter's settings as JSON
 		}
 		if hasStoredChecks(filters) {
-			// A large access check is stored as a separate object, and the route only references it. An older nginx worker would mistake the
-			// reference for an empty check. So add a dummy filter that such a worker does not know, which makes it reject the request.
+			// A large access check is stored as a separate object, and the route only references it. An nginx worker of an older release would
+			// mistake that reference for an empty check. But such a worker rejects the requests of a route with an unknown filter. So add a dummy
+			// filter named "stored".
 			j.field(fieldStored).object(func() {})
 		}
 	})
@@ -55,7 +58,8 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 			continue
 		}
 		kind := all.Kinds()[kindIndex]
-		// Large access checks are pushed as separate objects, and the route only has references to them. inlined is the rest of the filter.
+		// A large access check is pushed as a separate object, and the route only has a reference to it. Describe those references first, and
+		// then inlined, which is the filter's JSON without them.
 		inlined, references := splitReferences(pushed[name])
 		// A reference's name contains a hash of the check. AddSecret does not show that name, but a diff reports when it changes.
 		for _, reference := range references {
@@ -142,7 +146,8 @@ func sharedObject(s *model.Shared) *Object {
 func sharedTypeAt(key string) *filter.Shared {
 	if name, ok := strings.CutPrefix(key, sharedKeyPrefix); ok {
 		for _, kind := range all.Kinds() {
-			// The value is either a stored check of this filter kind, or one of the other shared types that the kind declares.
+			// The prefix of the name tells the type. Each filter kind has one prefix for its large access checks, and may declare further types with
+			// their own prefixes in kind.Shared.
 			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
 				return &filter.Shared{Prefix: prefix, Prototype: kind.Prototype}
 			}

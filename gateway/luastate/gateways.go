@@ -11,9 +11,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// nginx stores the listeners of Gateways as JSON objects under the following keys ("pointers"). A constant that ends in a slash is a
-// prefix, as in "setting/port/192.0.2.1:443". The daemon pushes them in this order, so each object references only objects that nginx
-// already has.
+// nginx stores the listeners of Gateways as JSON objects under the following keys, which the code also calls pointers. A constant that ends
+// in a slash is a prefix, as in "setting/port/192.0.2.1:443".
+//
+// Each kind of object references only the kinds above it. The keys also sort in this order, and the daemon pushes objects sorted by key. So
+// nginx never gets a reference to an object that it does not have yet.
 const (
 	AuthoritiesPointer = "setting/listener-ca/" // the CAs that verify the client certificates of a listener
 	ListenerKeyPrefix  = "setting/listener/"    // one listener; see encodeListener
@@ -44,8 +46,8 @@ type gatewaySection struct {
 	objects  []*Object
 }
 
-// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. Models are immutable, so g is unchanged if it
-// has the same memory address.
+// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. A changed model always has a new memory address,
+// so comparing the address of g is enough.
 func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (changed bool) {
 	if g == s.gateways && reflect.DeepEqual(classes, s.classes) {
 		return false
@@ -81,7 +83,7 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	add(PortIndexPointer, func(j *jsonWriter) {
 		j.field(fieldAddresses).array(len(g.Addresses), func(i int) { j.text(g.Addresses[i].String()) })
 		j.field(fieldPorts).array(len(g.Ports), func(i int) { j.text(g.Ports[i].Address.String()) })
-		encodeClasses(j, classes)
+		encodeClasses(j, classes) // the Ingress classes that have addresses of their own
 	})
 	slices.SortFunc(s.objects, func(a, b *Object) int { return strings.Compare(a.Key, b.Key) })
 	return true
@@ -96,7 +98,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldCertificate).text(string(c.ID))
 			j.field(fieldAlgorithm).text(c.Key) // the type of the key, such as RSA, and not the key itself
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
-			// If Only is set, this certificate is the only one for these names, and it is never presented for other names.
+			// Only ties the certificate to these names: they get no other certificate, and no other name gets this one.
 			if c.Only {
 				j.trueField(fieldOnly)
 			}
@@ -115,7 +117,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.ListenerID]bool) {
 	j.field(fieldTLS).bool(p.Scheme == model.HTTPS)
 	j.field(fieldShared).bool(p.Shared) // Ingresses are served on this port too
-	hasStreamListener := false
+	hasStreamListener := false          // whether any listener of the port hands its connections to the stream process
 	// p.Listeners maps each hostname to the ID of the listener that serves it.
 	j.field(fieldListeners).object(func() {
 		for _, name := range slices.Sorted(maps.Keys(p.Listeners)) {

@@ -32,8 +32,8 @@ const (
 	RecordHeaderBytes = 1 + 2 + 4
 )
 
-// SchemaKey is the key of the OpBody record that starts each push in the state log, the file that stores the pushes on disk.
-// The record's value is Schema, the version number of the format, as decimal text.
+// SchemaKey is the key of a special OpBody record, the only one whose key is not a hash. That record starts each push in the state log, the
+// file that stores the pushes on disk. Its value is the version number of the format (Schema), as decimal text.
 const SchemaKey = "schema"
 
 var (

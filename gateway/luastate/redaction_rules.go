@@ -23,9 +23,10 @@ func ruleForKey(key string) redactionRule {
 		return ruleForType(reflect.TypeOf(shared.Prototype))
 	}
 	kind, _, _ := strings.Cut(key, "/")
-	// The kind is normally the first segment of the key. But objects of many formats have keys that start with "setting/". One of them is the
-	// page, which holds some of the rules of a large host, and has the format of a host. For the others, a longer prefix of the key serves as
-	// the kind.
+	// The kind is normally the first segment of the key, such as "host". The segment "setting" is not enough, because objects of many formats
+	// have it. For those, a longer prefix of the key serves as the kind, such as "setting/port/".
+	//
+	// A page has a key below "setting/" too. It holds a part of a large Gateway API host in the format of a host, so it is redacted like one.
 	if IsPage(key) {
 		kind = "host"
 	} else if kind == "setting" {
@@ -46,7 +47,8 @@ func ruleForKey(key string) redactionRule {
 // rulesByKind has the rule for each kind of object. fields.go and the encoders of the objects explain the JSON field names.
 var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, and needed for every body
 	"host": objectRule("name", redactionRules{
-		// "elder" has the prefix paths over which a regex may win, and "rest" is the route for requests that match no path.
+		// "elder" has the prefix paths over which a regex may win, and "rest" is the route for requests that match no path. "rules" lists the
+		// matches of a Gateway API host, and "pages" the hashes of its pages.
 		"regex": showStrings, "elder": objectRule("under", nil), "pages": redactPageHashes, "routes": routeRule(), "rest": routeRule(),
 		"rules": matchRule("regex", nil),
 	}),
@@ -67,8 +69,8 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 		redactionRules{"admitted": objectRule("ipv6", nil), "setHeaders": redactHeaderLines}),
 }
 
-// matchRule returns the rule for an object that matches requests by path, method, headers and query. plainFields and others describe the
-// object's further fields, like the arguments of objectRule.
+// matchRule returns the redaction rule for a JSON object that matches requests by path, method, headers and query. plainFields and others
+// describe the object's further fields, like the arguments of objectRule.
 func matchRule(plainFields string, others redactionRules) redactionRule {
 	// Each condition is [name, type, value], so the name is at index 0, and the values start at index 2.
 	rules := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
@@ -76,8 +78,9 @@ func matchRule(plainFields string, others redactionRules) redactionRule {
 	return objectRule("type path method "+plainFields, rules)
 }
 
-// routeRule returns the rule for a route. A route with an IP allow-list is nested in the field "guarded" of a wrapper object, and a route
-// with filters in the field "stepped". "steps" holds the filters, and "closings" lists the requests that the route must reject.
+// routeRule returns the redaction rule for a route. A route with an IP allow-list has its settings in the nested object "guarded", and a
+// route with filters in "stepped". "steps" holds the filters. "closings" lists matches for requests that the route must reject, and each of
+// them can have exceptions ("except").
 func routeRule() redactionRule {
 	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
 	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})

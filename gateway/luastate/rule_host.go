@@ -9,14 +9,14 @@ import (
 // The JSON fields that only Gateway API hosts have. The three groups are the fields of a host, of a rule and of a route.
 const (
 	fieldRuleList = "rules"
-	fieldPages    = "pages"
+	fieldPages    = "pages" // in a large host, the hashes of the separate objects that hold its rules
 
 	fieldRuleType              = "type"
 	fieldRuleMethod            = "method"
 	fieldRuleHeaders           = "headers"
 	fieldRuleQuery             = "query"
 	fieldRulePlaceholder       = "vague"  // marks a placeholder that stands in for a rule with an invalid match
-	fieldRuleDelegatedPrefixes = "yields" // prefixes that are delegated to other namespaces
+	fieldRuleDelegatedPrefixes = "yields" // prefixes below the rule's path that a policy has handed over to other namespaces
 	fieldRuleTo                = "to"     // the numbers of the rule's routes
 
 	fieldInvalid = "invalid" // the route responds with 500 instead of 503
@@ -31,11 +31,14 @@ const (
 // A rule says which requests match, and a route says how they are served. A rule refers to its routes by their position in "routes".
 // For example, a rule that splits /shop between two Services has two numbers in "to", and "weights": [90, 10].
 //
-// A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element. A worker of an older
-// release, which does not know "rules", matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
+// A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
+//
+// The JSON has no hostname. So if an HTTPRoute has several hostnames, their JSON is equal, and nginx stores it only once. An nginx worker
+// of an older release, which does not know "rules", finds no paths in this JSON, and so serves none of the routes.
 func encodeRules(all []*model.Route, names *profileNames) []byte {
-	// routes collects the JSON of each distinct route while the rules are encoded. It shares the caller's cache of profile names, but sets
-	// forGateway, which makes it call encodeInlineBodyLimit.
+	// routes collects the JSON of each distinct route while the rules are encoded. It needs the names of profiles, which are sets of proxy
+	// settings, and shares the caller's cache of those names. forGateway makes it call encodeInlineBodyLimit for each route with its own
+	// profile.
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
 	// Group the model's routes by rule. A rule with several weighted backends has several adjacent routes.
 	var rules [][]*model.Route
@@ -70,7 +73,8 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 	j.object(func() {
 		encodePath(j, m.Path)
 		if m.Path.Type == model.PathRegex {
-			// Gateway API regexes must match the whole path, so anchor the pattern.
+			// A Gateway API regex must match the whole path, so anchor the pattern. encodeRegex also writes a route number, which only Ingress hosts
+			// use. It stays 0 here, because a rule lists its routes in "to".
 			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(m.Path.Value)}})
 		}
 		encodeConditions(j, m.When)

@@ -29,10 +29,12 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodePeers(&j, u.Peers)
 		encodePods(&j, u)
 		encodeClusters(&j, u)
-		if u.Reserve { // the proxy may fall back to the draining peers if the only ready peer fails
+		// With Reserve, the Service's ClusterIP is the only ready peer. The pods are listed as draining, and take over if the ClusterIP fails.
+		if u.Reserve {
 			j.trueField(fieldReserve)
 		}
-		if u.Outside { // some peers may not be pods, so a request could loop back to the gateway
+		// A peer outside the cluster, as with an ExternalName Service, could send a request back to the gateway. The proxy then checks for loops.
+		if u.Outside {
 			j.trueField(fieldOutside)
 		}
 	})
@@ -79,7 +81,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
 		j.fieldIfNotEmpty(fieldCanaryPrefix, c.Mark) // a prefix for the cookie values of a canary
-		j.fieldIfNotEmpty(fieldBackendPort, c.Port)
+		j.fieldIfNotEmpty(fieldBackendPort, c.Port)  // the port's name, on which the cookie values of ingress-nginx depend
 		if c.ChangeOnFailure {
 			j.trueField(fieldChangeOnFailure)
 		}

@@ -109,7 +109,8 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	if policy.Get("disabled").Bool() && requiredProvider == "" { // The route opts out of the default provider.
 		return
 	}
-	// Find the provider that the route requires, or the default provider if it names none.
+	// Find the provider that the route requires, or the default provider if it names none. Both fields are read in either case, so that
+	// neither stays unread and makes the route fail closed.
 	providerIndex := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
@@ -176,16 +177,17 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostAuthorization, rou
 	if hostAuthorization.Get("extensionRef.name").Text() != "" {
 		server = hostAuthorization
 	}
-	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings.
+	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings. A host
+	// with an authorization section turns it on unless that section says otherwise, even if it is disabled globally.
 	disabled := h.globalAuth.Get("authPolicy.disabled").Bool()
-	if hostAuthorization.Exists() { // Without an authPolicy, the section sets disabled to false, even if it was true globally.
+	if hostAuthorization.Exists() {
 		disabled = hostAuthorization.Get("authPolicy.disabled").Bool()
 	}
 	if routePolicy.Exists() {
 		disabled = routePolicy.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
-		routePolicy.MarkConverted() // Without a server, the route's authPolicy has no effect.
+		routePolicy.MarkConverted() // No server is asked, so the rest of the route's authPolicy has no effect.
 		return
 	}
 	h.addSourceField(rule, hostAuthorization)
@@ -273,8 +275,8 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	return backend.BackendObjectReference
 }
 
-// extensionProtocol translates the protocol of an ExtensionService into a value for convertBackendProtocol, which expects the protocol of a
-// service in an HTTPProxy: "", "tls", "h2" or "h2c".
+// extensionProtocol translates the protocol of an ExtensionService into the form that a service in an HTTPProxy has, because
+// convertBackendProtocol expects that form: "" or "tls" for HTTP/1.1, and "h2c" or "h2" for HTTP/2, each without and with TLS.
 func extensionProtocol(spec, server framework.Field) string {
 	const plainText, withTLS = "", "tls"
 	protocol := cmp.Or(spec.Get("protocol").Text(), "h2") // "h2" is HTTP/2 with TLS, and "h2c" without
@@ -287,7 +289,7 @@ func extensionProtocol(spec, server framework.Field) string {
 	if server.Get("serviceType").Text() == "http" {
 		return protocol
 	}
-	// A gRPC server gets HTTP/2 anyway, so only TLS is left to choose.
+	// What remains is a gRPC server. The proxy always speaks HTTP/2 to such a server, so the result only needs to say whether to use TLS.
 	if protocol == "h2" {
 		return withTLS
 	}

@@ -43,10 +43,11 @@ type valueCondition struct {
 	field   framework.Field
 	isQuery bool
 	name    string
-	// pattern is a regular expression for the value. exact is also set if the condition is a plain comparison.
+	// pattern is a regular expression for the value, and is always set. If the condition is a case-sensitive test for equality, exact has the
+	// expected value too.
 	pattern, exact string
-	// negated inverts the comparison, as in notexact. matchesIfMissing is set if a negated condition also matches a request that lacks the
-	// header.
+	// negated is set if the value must not match pattern, as in notexact. matchesIfMissing is set if the condition also matches a request that
+	// lacks the header, as notpresent does. Only negated conditions can do that.
 	negated, matchesIfMissing bool
 }
 
@@ -57,7 +58,7 @@ func (c conditions) combinedWith(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
 	pathCount := 0
 	for _, item := range list.Items() {
-		fieldNameByKind := []string{byPrefix: "prefix", byExact: "exact", byRegex: "regex"}
+		fieldNameByKind := []string{byPrefix: "prefix", byExact: "exact", byRegex: "regex"} // The index is a pathKind.
 		for kind, fieldName := range fieldNameByKind {
 			text := item.Get(fieldName).Text()
 			if text == "" {
@@ -142,8 +143,8 @@ func (h *host) resolveRouteOverlaps() {
 	}
 }
 
-// replaceDuplicateRoutes returns the route that wins for each conditions.key, and marks the others as replaced. As in Contour, the later
-// of two routes with equal conditions wins.
+// replaceDuplicateRoutes returns the route that wins for each conditions.key. It marks the others as replaced, so that they are left out of
+// the output. As in Contour, the later of two routes with equal conditions wins.
 func replaceDuplicateRoutes(routes []*route) map[string]*route {
 	winners := map[string]*route{}
 	for _, r := range routes {
@@ -152,8 +153,8 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 			winners[r.key()] = r
 			continue
 		}
-		// If an include is invalid, a placeholder route (invalidInclude) makes its paths fail closed. A placeholder never displaces another
-		// route, even though it comes later.
+		// r is not a real route, but the placeholder that makes the paths of an invalid include fail closed. Another route has exactly these
+		// requests, so the placeholder is dropped, although it comes later.
 		if r.invalidInclude {
 			r.replaced = true
 			continue
@@ -216,6 +217,8 @@ func (h *host) keepBarePaths() {
 		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
 			continue
 		}
+		// Copy the outer route as an exact match for /a. A rewrite or a redirect of the copy must still replace the prefix of the outer route, so
+		// remember that prefix.
 		exact := *outer
 		exact.kind = byExact
 		exact.path = bare

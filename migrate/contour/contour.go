@@ -28,8 +28,8 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
-		// DefinesRoutes marks the kind whose objects become routes. A field that is not converted normally makes its routes fail closed. The
-		// fields in Harmless are exempt, because they never restrict access.
+		// DefinesRoutes marks the kind whose objects become routes. If the converter ignores a field of these kinds, the affected routes fail
+		// closed, because the field might restrict access. Each kind's Harmless lists the fields that are known not to.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", DefinesRoutes: true, Harmless: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
@@ -92,8 +92,9 @@ func convert(conversion *framework.Conversion) {
 	c.AssignInstallations(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, installation := range c.OwnInstallations() {
-			// Contour applies globalExtAuth to the whole installation, but Gateway API's ExternalAuth filter exists only for single rules. Tell the
-			// framework that every route of the installation needs this check.
+			// Contour applies globalExtAuth to every route, including future ones. Gateway API's ExternalAuth filter exists only for single rules,
+			// so a route that is added after the migration would lack the check. A Check without a Policy tells the framework that, and the new
+			// Gateway then refuses the hosts that have no route yet.
 			installation.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}

@@ -19,16 +19,18 @@ var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 const maxHostsPerPolicy = 256
 
 // delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
-// includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
-// too, because the shared HTTP listener would otherwise let any team attach routes to them.
+// includes it. For that, the Gateway gets an EdgePolicy with a `delegate` block, which has one entry for each host.
 //
-// For example, the root HTTPProxy of shop.test is in the namespace web, and includes an HTTPProxy of the namespace team at /cart. Its
-// entry is then {host: shop.test, paths: {/: [web], /cart: [team, web]}}.
+// For example, the root HTTPProxy of shop.test is in the namespace web, and includes an HTTPProxy of the namespace team at /cart. Its entry
+// is then {host: shop.test, paths: {/: [web], /cart: [team, web]}}.
+//
+// The team must not attach routes to the Gateway's other hosts either, which the shared HTTP listener would allow. So as soon as one host
+// of a Gateway has an entry, the other hosts get one too.
 func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
-		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
-		// hosts already fail closed.
+		// An invalid or duplicate hostname would make the policy invalid, and the whole Gateway would then fail closed. A hostname is a duplicate
+		// if the first loop below has added the host already, or if two roots have it. The routes of such roots already fail closed.
 		_, err := model.ParseHostName(h.name)
 		isDuplicate := slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name })
 		if err == nil && !isDuplicate {
@@ -100,8 +102,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	return paths
 }
 
-// namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or
-// from wildcards.
+// namespacesSharingHost returns the namespaces that have other routes for this hostname. Those routes come from Ingresses or from root
+// HTTPProxies, and either name the hostname or match it by a wildcard.
 func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() { // the routes of the whole migration, not only those of this host
 		covers := func(name string) bool {
@@ -113,7 +115,7 @@ func (h *host) namespacesSharingHost() (namespaces []string) {
 			suffix, isWildcard := strings.CutPrefix(name, "*")
 			return isWildcard && strings.HasSuffix(h.name, suffix)
 		}
-		if r.On == nil { // A route without listeners is a copied Gateway API route, which keeps its own Gateway.
+		if r.On == nil { // The route was a Gateway API route already. It stays on its own Gateway, so it is not affected.
 			continue
 		}
 		// A route without hostnames matches every host.

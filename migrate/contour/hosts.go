@@ -22,12 +22,12 @@ type host struct {
 	// virtualHost is the root's spec.virtualhost.
 	virtualHost framework.Field
 	name        string
-	// gateway names the Gateway that serves the host. "" means the default Gateway for Contour.
+	// gateway is the label that selects the generated Gateway for the host (see gatewayOf). "" selects the default Gateway.
 	gateway string
 	// sharedFields lists the root's fields that all routes of the host depend on.
 	sharedFields []framework.Field
 	members      []*member
-	// usedChecks holds the field paths of the root's access checks that at least one route uses.
+	// usedChecks holds the paths of the root's access checks that at least one route uses, such as "spec.virtualhost.ipAllowPolicy".
 	usedChecks map[string]bool
 }
 
@@ -128,8 +128,8 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 	return c.SeparateGateway(o, class, label) // extends the label if two installations share the class
 }
 
-// collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, the report says so for
-// every route of the host.
+// collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, that affects every route of
+// the host, which may then fail closed.
 func (h *host) collectSharedFields() {
 	// A route can override these fields, so they affect only the routes that do not.
 	overridable := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
@@ -221,11 +221,13 @@ func (h *host) routes() (all []*route) {
 	return all
 }
 
-// addRoutes writes up to two HTTPRoutes for a member: one for the rules that require HTTPS, and one for the rules that allow HTTP.
+// addRoutes writes up to two HTTPRoutes for a member: one for the rules that require HTTPS, and one for the rules that also allow plain
+// HTTP.
 func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpListener := framework.HTTP()
 	httpListener.Gateway = h.gateway
 	listeners := []framework.Listener{httpListener}
+	// If the root has a tcpproxy, that gets all TLS connections of the host, and the HTTP routes get only plain HTTP.
 	tcpProxyTakesTLS := h.root.Get("spec.tcpproxy").Exists()
 	if tlsListener != nil && !tcpProxyTakesTLS {
 		listeners = append(listeners, *tlsListener)
@@ -251,8 +253,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 			From: slices.Concat(h.sharedFields, m.includeChain),
 		})
 	}
-	// The tcpproxy gets all TLS connections, so no request reaches the rules that require HTTPS. All that remains of those rules is their
-	// redirect from HTTP to HTTPS.
+	// With a tcpproxy, no request reaches the rules that require HTTPS. All that remains of them is their redirect from HTTP to HTTPS.
 	if tcpProxyTakesTLS {
 		for _, rule := range httpsOnlyRules {
 			reduceToHTTPSRedirect(rule)
@@ -264,7 +265,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpRouteName := nameOfProxy
 	if httpsOnlyRules != nil {
 		secureRoute := addHTTPRoute(nameOfProxy, httpsOnlyRules)
-		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus)
+		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus) // takes the route off the HTTP listener, and adds a redirecting route there
 		httpRouteName = m.proxy.Name + "-insecure"
 	}
 	if httpRules != nil {

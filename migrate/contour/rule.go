@@ -18,8 +18,11 @@ import (
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 //
 // h is a root HTTPProxy together with all HTTPProxies that it includes. proxy is the HTTPProxy that defines the route r. r.path is the
-// route's full path, and r.kind says how it matches. r.originalPrefix is set if the conversion has turned a prefix match into an exact
-// match.
+// route's full path, and r.kind says how it matches.
+//
+// An earlier step may have made r an exact match, to keep the behavior of a Contour prefix. r.originalPrefix is then that prefix:
+//   - The prefix /a becomes the exact match /a if another route has the prefix /a/. originalPrefix is /a, the same as the path.
+//   - The route for a prefix such as /api gets an extra exact match for a longer path, such as /api/v1. originalPrefix is /api.
 func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}} // From lists the input fields that the rule is made from.
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
@@ -32,12 +35,14 @@ func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 
 // preserveStringPrefix keeps Contour's prefix matching, in which /app also matches /apple. Gateway API matches only whole segments.
 func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *route) {
-	// originalPrefix equals path if the prefix /a has become the exact match /a, because another route has the prefix /a/.
+	// In Contour, the route for the prefix /app also got /apple. That must still hold if the prefix has become the exact match /app, so that
+	// originalPrefix equals path. It does not apply to an extra exact match, which has never been a prefix.
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
 	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
 		return
 	}
 	// If the root includes an HTTPProxy of another namespace at /app, that namespace gets only /app and the paths below it, not /apple.
+	// proxy.conditions.path is the prefix at which the HTTPProxy is included.
 	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == proxy.conditions.path
 	if isDelegatedPrefix {
 		// The message says that paths such as /apple go to other rules, because a namespace is confined to whole segments.
@@ -79,7 +84,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	}
 }
 
-// newPath returns a path modifier that replaces the route's original prefix.
+// newPath returns a path modifier that replaces the prefix which the route had in Contour.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
 		// An exact match cannot replace a prefix, so compute the whole new path. For the exact path /api/v1 with the original prefix

@@ -48,7 +48,8 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 		}
 	}
 	for _, values := range c.Values() {
-		// The chart may refer to a ConfigMap that the input lacks. That cannot happen if the input is the live cluster that runs Contour.
+		// The chart may take contour.yaml from an existing ConfigMap. If the input has no such file, a global access check may be missing. A live
+		// cluster that runs Contour has all its objects in the input, so nothing can be missing there.
 		existingConfigMap := values.Get("existingConfigMap")
 		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
@@ -67,7 +68,7 @@ func (c *converter) readConfigFile(file framework.Field) {
 	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) }) // uses the key names of contour.yaml
 	for _, key := range file.Keys() {
 		if key == "policy" || key == "globalExtAuth" {
-			continue // These are read later, for each rule.
+			continue // These are still unread, because they are converted later, together with each rule. They must not be reported here.
 		}
 		for _, field := range file.Key(key).Unread() {
 			field.Differs("it is not converted")
@@ -178,7 +179,7 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 		c.globalAuth = auth
 		return
 	}
-	auth.MarkConverted() // Nothing else reads this duplicate, so mark it as converted.
+	auth.MarkConverted() // Peek does not mark the field, and nothing else reads this second setting.
 	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 		c.CloseAll(auth,
 			"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
@@ -186,8 +187,9 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 	}
 }
 
-// readConfiguration converts one configuration, which is either a contour.yaml or a custom resource. The two spell most keys differently.
-// So get takes a key's name in the file and its name in the resource, and returns the field that this configuration has.
+// readConfiguration converts one configuration, which is either a contour.yaml or a custom resource. The two spell most keys differently,
+// so get takes both spellings, and reads the one that fits config. For example, get("timeouts.connect-timeout",
+// "envoy.timeouts.connectTimeout") reads the first key from a file, and the second from a resource.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
 	if get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() {
 		c.disablePermitInsecure = true

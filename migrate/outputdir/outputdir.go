@@ -85,8 +85,11 @@ func (l lastRun) editedContent(folder, name string) (content []byte, edited bool
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
 
-// KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration
-// report, which say which edits were kept or lost. The edits of a route are dropped if the route now fails closed for a new cause.
+// KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration report,
+// which say which edits were kept or lost.
+//
+// closed has the causes of this run. An edit that reopens a closed route is dropped if the route has gained a cause since the last run,
+// because the edit cannot have dealt with that cause.
 func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, []report.Finding) {
 	last := readLastRun(folder)
 	current, edited := last.editedContent(folder, ObjectsFile)
@@ -134,7 +137,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 			mode = 0o600
 		}
 		var backup string
-		// The folder may not exist yet. headgate.yaml is always the first name, and WriteWithBackup creates the folder for it.
+		// A missing file counts as not edited. headgate.yaml takes the first branch even then, because only WriteWithBackup creates the folder,
+		// and headgate.yaml is always the first name.
 		_, edited := last.editedContent(folder, name)
 		if edited || name == "headgate.yaml" {
 			backup, err = statefile.WriteWithBackup(path, files[name], mode)
@@ -149,6 +153,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		}
 		thisRun.Digests[name] = digestOf(files[name])
 	}
-	thisRun.Digests[ObjectsFile] = digestOf(generated) // hash the unedited version, so that the next run sees the edits again
+	// files has objects.yaml with the edits merged in. Record the hash of the unedited version instead, so that the next run finds the file
+	// edited, and keeps the edits again.
+	thisRun.Digests[ObjectsFile] = digestOf(generated)
 	return backups, statefile.Save(filepath.Join(folder, lastRunFile), thisRun, 0o600)
 }

@@ -16,9 +16,11 @@ const (
 	tcpHeaderBytes  = 20
 	maxHeadersBytes = ipv6HeaderBytes + tcpHeaderBytes
 
-	// hopLimit is just enough to reach a pod, or a virtual machine inside that pod. The limit is this low because a node that does not serve
-	// the address routes the probe back to a gateway host. The limit has run out by then, so that host drops the probe. With a higher limit,
-	// that host would forward the probe to another node, whose response would hide the fault of the first node.
+	// hopLimit is the TTL of a probe. It is just enough to reach a pod, or a virtual machine inside that pod.
+	//
+	// A node that does not serve the address routes the probe back to a gateway host, where it arrives with a TTL of 2. That host drops
+	// packets with such a low TTL. With a higher one, it would forward the probe to another node, whose response would hide the fault of the
+	// first node.
 	hopLimit = 3
 
 	synFlag   = 0x02

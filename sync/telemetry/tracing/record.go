@@ -12,7 +12,8 @@ import (
 
 // record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID for the last attempt.
+	// Traceparent is the W3C header that the backend has received. It has the trace ID, and a span ID. That span ID is given to the span of
+	// the last attempt to reach a backend, which thereby becomes the parent of the backend's spans.
 	Traceparent       string
 	ClientTraceparent string // the client's header; empty unless the proxy has continued the client's trace
 	TraceState        string // the tracestate header
@@ -22,9 +23,10 @@ type record struct {
 	// PickTimes has two times for each attempt: when the load balancer began to choose an endpoint, and when it was done. They are
 	// microseconds since the start of the request. The list is usually empty if the request was not sampled on arrival.
 	PickTimes []int64
-	// RouteLabel identifies the matched route, in the format of a metrics label.
+	// RouteLabel identifies the route that has matched the request. It encodes the host, the Kubernetes object and the Service.
 	RouteLabel string
-	// The histogram of request durations has counted the request with these values. The label may be that of a canary route.
+	// MetricsLabel and MetricsSeconds are the route and the duration under which the metrics have counted the request. The daemon uses them to
+	// link the right histogram bucket to this trace. MetricsLabel has the format of RouteLabel, but names the canary if one was chosen.
 	MetricsLabel   string
 	MetricsSeconds float64
 
@@ -39,7 +41,8 @@ type record struct {
 	Upstream, Pool string
 	// These fields hold nginx's $upstream_* variables, which are lists with one value per attempt.
 	Peers, Statuses, ConnectTimes, HeaderTimes, ResponseTimes string
-	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer refused the last attempt.
+	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer gave up in the last attempt, without choosing an
+	// endpoint.
 	PeerMark string
 	// FailureReason is the reason why the request failed, or empty.
 	FailureReason string
@@ -182,9 +185,11 @@ func (r *record) attempts() []attempt {
 	end := r.DurationMicros
 	for i := last; i >= 0; i-- {
 		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: end}
+		// a.peer stays invalid if the attempt had no endpoint. Either the load balancer gave up, or nginx used a local Unix socket that responds
+		// with 503. The name of that socket does not parse as an address.
 		refusedByBalancer := i == last && strings.HasSuffix(r.PeerMark, "-")
 		if !refusedByBalancer {
-			a.peer, _ = netip.ParseAddrPort(peers[i]) // a.peer stays invalid if nginx has used the pool's fallback server, which responds with 503
+			a.peer, _ = netip.ParseAddrPort(peers[i])
 		}
 		a.status, _ = strconv.Atoi(statuses.ofAttempt(i))                // 0 for "-"
 		seconds, _ := strconv.ParseFloat(responseTimes.ofAttempt(i), 64) // 0 for "-"

@@ -115,12 +115,13 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 		reason = cmp.Or(try.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
-	// nginx builds the backend request once, so all attempts send the same span ID in traceparent. The last attempt gets that ID, and
-	// thereby becomes the parent of the backend's spans.
+	// The proxy has already sent one span ID in the header traceparent, and the receivers use it as the parent of their own spans. So one of
+	// our spans must get that ID, r.lastAttemptID. nginx builds the backend request only once, so all attempts have sent the same ID, and it
+	// goes to the last one.
 	if lastClientSpan > 0 {
 		spans[lastClientSpan].id = r.lastAttemptID
 	} else if len(attempts) == 0 {
-		spans[0].id = r.lastAttemptID // there was no attempt, but an auth server may have received the ID
+		spans[0].id = r.lastAttemptID // No backend was tried, but an authentication server may have received the ID. Use the request's span.
 	}
 	return spans
 }
@@ -199,8 +200,9 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. try.responded does not cover a backend's
-	// status that made nginx retry, such as a 503. In that case, errorType returns the status as text.
+	// Report the status only if the backend has sent it, and not if nginx has generated a 502 or 504 itself. Usually try.responded says so.
+	// But it is false if the backend's status, such as 503, has made nginx retry. That case can be recognized by the error type, which is then
+	// the status as text, and not a word such as "timeout".
 	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
 	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
@@ -235,10 +237,11 @@ func (r *record) matchedPath(m *model.Model) string {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
-	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Each start key
-	// finds the beginning of one of these places.
+	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. m.Hosts is sorted by keys such as
+	// "shop.example" and "shop.example/LISTENER", and a name such as "shop.example.org" sorts between those two. So search twice: from the key
+	// of the Ingress host, and from a key just before those of the listeners.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
-		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
+		at, _ := model.FindHost(m.Hosts, startKey) // the index of the first host at or after the key
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {
 				break

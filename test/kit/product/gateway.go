@@ -174,8 +174,8 @@ func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) boo
 // it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
-	// That command calls admin.Await. Here, admin.Await must fetch the status only once, because g.await does the polling with the condition
-	// below.
+	// That command calls admin.Await, whose request makes the daemon apply its pending changes before it responds, for up to 2 s. Use the same
+	// request here. But with noWait, admin.Await returns after one request even if the status is degraded, and g.await does the polling.
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		const noClientVersion, noWait = "", 0
 		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)

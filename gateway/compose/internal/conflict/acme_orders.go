@@ -15,20 +15,23 @@ import (
 // UpdateCertificateOrders decides for which hostnames to order ACME certificates, and stores the result in st.CertificateOrders.Sorted.
 // It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds.
 //
-// The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that owns
-// a hostname may order its first certificate. The owner is the oldest object that serves the hostname, on any address. Renewals are not
-// restricted. Otherwise an older object could take over the hostname, and so block the renewal until the certificate expires.
+// The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace of the
+// hostname's "owner" may order its first certificate. The owner is the oldest Ingress or Gateway API route that serves the hostname.
 //
 // For example, an Ingress in the namespace shop serves shop.example.com. A Gateway in another namespace that later asks for the first
 // certificate of that hostname gets a warning instead.
+//
+// Renewals are not restricted. Otherwise anybody could become the owner, by adding the hostname to an old object, and so block the renewal
+// until the certificate expires.
 func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	orders := &st.CertificateOrders
 	gateways := &st.placement.Gateways
-	// Orders come from Gateway listeners and from Ingress hosts. An order can conflict with an owner only if Gateways are in use.
+	// Orders come from Gateway listeners and from Ingress hosts. Without Gateways there is no conflict, because an earlier stage already lets
+	// only the namespace of a host's oldest Ingress place an order.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
 	hasGateways := len(gateways.Sites) > 0 // Sites has one entry for each Gateway.
 	mayConflict := hasGateways && hasOrders
-	couldConflictInLastBuild := orders.MayConflict
+	couldConflictInLastBuild := orders.MayConflict // An order that was refused then may have become acceptable.
 	// A changed host may give a hostname another owner, and a changed Secret may turn a first order into a renewal.
 	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
 	conflictsMayHaveChanged := inputsChanged && (mayConflict || couldConflictInLastBuild)
@@ -77,10 +80,11 @@ func (st *Stage) requestedOrders() []placement.ListenerOrder {
 // virtual hosts in which Gateway API routes serve the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
 	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name)) // the Secret for the hostname's ACME certificate exists already
+	// A wildcard needs no check, because it is only ever ordered if the administrator has listed it in acme.wildcards.
 	if order.Name.Wildcard() || isRenewal {
 		return nil
 	}
-	// The order of an Ingress can be blocked only if a Gateway API route serves the hostname too.
+	// The order of an Ingress comes from the namespace of the host's oldest Ingress. So only a Gateway API route can block it.
 	fromGateway := order.Listener != ""
 	if !fromGateway && len(routeHosts) == 0 {
 		return nil
@@ -99,9 +103,9 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 // ownerOfHostname returns the oldest Ingress or Gateway API route that serves a hostname, or nil.
 func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey) *versions.Version {
 	var candidates []*versions.Version
-	// Ingresses count only if they are served on the addresses that Gateways share. Take the oldest Ingress that has the hostname in a rule.
-	// If there is none, take the oldest that has it as an alias. Both indexes list the oldest first, and Served is the version of the Ingress
-	// that is in effect.
+	// Add the oldest Ingress that has the hostname in a rule, or else the oldest that has it as an alias. Both indexes list the oldest first,
+	// and Served is the version of the Ingress that is in effect. sharedHostKey leaves out the Ingress classes that have dedicated addresses,
+	// because Gateways are never served there.
 	if ingresses := st.Inputs.IngressesByHost[sharedHostKey(name)]; len(ingresses) > 0 {
 		candidates = append(candidates, ingresses[0].Served)
 	} else if aliases := st.Inputs.AliasClaimsByHost[sharedHostKey(name)]; len(aliases) > 0 {

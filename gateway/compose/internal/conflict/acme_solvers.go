@@ -26,6 +26,8 @@ import (
 // The methods below belong to nameContest, which decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses
 // share one virtual host for that name, whose key is sharedHostKey(c.name). Gateway API routes have one virtual host on each listener,
 // whose key is c.name.On(listener). c.assignment.gateways lists the ports and listeners of all Gateways.
+//
+// Not every namespace may get a certificate for the hostname. A solver is "permitted" if solverNamespaces lists its namespace.
 
 const (
 	challengePort = 80
@@ -90,8 +92,8 @@ func (c *nameContest) mayReceiveChallenges(port *model.Port) bool {
 	return port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 }
 
-// listenerOn returns the listener that serves the hostname on a port, or "". chooseListener records conflicts in its receiver, so it is
-// called on a temporary nameContest, which is then discarded.
+// listenerOn returns the listener that serves the hostname on a port, or "". chooseListener finds that listener, but also records conflicts
+// and problems in its receiver. They must not be recorded twice, so it is called on a temporary nameContest.
 func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).chooseListener(port)
 	return id
@@ -209,25 +211,25 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 	return nil, model.AnyHost
 }
 
-// competingIngress returns the Ingress that competes with the listener id for the hostname. Normally that is oldest, the oldest Ingress for
-// the hostname. But a permitted solver does not compete, because its path has been copied to the listener. If all Ingresses for the
-// hostname are permitted solvers, competingIngress reserves the hostname for the listener, and returns nil.
-//
-// A solver must not help the listener to win either. Suppose that an Ingress for *.example.com serves shop.example.com. A solver for
-// exactly shop.example.com then "displaces" that Ingress, because an exact host wins over a wildcard. If we just ignored the solver, no
-// Ingress would seem to want the hostname. So the displaced Ingress competes in the solver's place.
+// competingIngress returns the Ingress that competes with the listener id for the hostname. Normally that is the argument oldest, the
+// oldest Ingress for the hostname. Solvers must not change who serves the hostname, so they need two corrections:
+//   - A permitted solver does not compete, because its path has been copied to the listener. If no other Ingress competes,
+//     competingIngress reserves the hostname for the listener, and returns nil.
+//   - A solver may "displace" another Ingress. For example, an Ingress for *.example.com serves shop.example.com, until a solver for
+//     exactly that name takes precedence over the wildcard. The displaced Ingress still wants the hostname, so it competes in the
+//     solver's place.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest
 	}
-	routes, routePattern := c.servingRoutes(id)
+	routes, routePattern := c.servingRoutes(id) // routePattern is the hostname in these routes, such as *.example.com
 	displaced, alias := c.displacedIngress()
 	// In the next three cases, the listener would not serve the hostname even if there were no solver, so the normal result applies.
 	if routes == nil {
 		return oldest // The listener has no route for the hostname.
 	}
 	if routePattern != c.name && displaced != nil {
-		return oldest // The routes match only by a wildcard, so the displaced Ingress takes precedence.
+		return oldest // The routes do not name the hostname exactly, so without the solver the displaced Ingress would serve it.
 	}
 	if routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
 		return oldest // A catch-all Ingress takes precedence over catch-all routes.
@@ -235,20 +237,22 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
 	ingressesOldestFirst := c.Inputs.IngressesByHost[sharedHostKey(c.name)]
-	// If all these Ingresses are solvers, the real competitor is the displaced Ingress. It wins unless the route is older.
+	// The displaced Ingress competes only if solvers alone have displaced it, and no ordinary Ingress has a rule for the hostname. It is
+	// returned as the competitor unless the route is older.
 	if displaced != nil && !slices.ContainsFunc(ingressesOldestFirst, c.hasNonSolverPaths) {
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
-		// The route is older, so it takes the requests for the hostname. If the displaced Ingress has served them through an alias, record the
-		// conflict. BlockCheckBypasses later uses that record to make sure that no request bypasses the Ingress's access control.
+		// The route is older, so the displaced Ingress is out of the contest. If that Ingress has served the hostname as an alias, record its
+		// loss. BlockCheckBypasses later uses that record to make sure that no request bypasses the Ingress's access control.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
 				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),
 			})
 		}
 	}
-	// The oldest Ingress that is not a permitted solver competes. If there is none, the listener gets the hostname.
+	// The oldest Ingress that is not a permitted solver competes. If there is none, add a reservation, which tells the proxy to use the
+	// listener although an Ingress has the hostname.
 	permittedNamespaces := c.solverNamespaces(id)
 	for _, ingressEntry := range ingressesOldestFirst {
 		isPermittedSolver := permittedNamespaces[ingressEntry.Served.Meta.Namespace] && !c.hasNonSolverPaths(ingressEntry)

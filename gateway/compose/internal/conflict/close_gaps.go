@@ -18,9 +18,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A protection gap arises when a route hides a protected rule: it gets that rule's requests, but lacks its access checks. For example,
-// an HTTPRoute requires a login for /admin, but an older, public Ingress wins the hostname. This file closes such gaps by rejecting
-// the affected requests with 503.
+// A "gap" arises when a route gets the requests of a protected rule, but lacks its access checks. The protected rule is then called
+// "hidden". For example, an HTTPRoute requires a login for /admin, but an older, public Ingress wins the hostname. This file closes such a
+// gap by making the Ingress's route reject the requests for /admin with 503. Some gaps are only reported, for example if the two objects
+// are in different namespaces. protection.FindGaps decides which.
+//
+// If an edit makes an object invalid, its last good version stays in use. A rule that the edit has removed is then still served, and is
+// called "withdrawn".
 //
 // A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com.
 //
@@ -38,7 +42,7 @@ type gapCheckResult struct {
 // BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and
 // rejects the requests that would bypass a check.
 func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
-	state := &st.Gaps // what the earlier steps have recorded: the conflicts, and the hosts that are suspected of having gaps
+	state := &st.Gaps // what earlier steps have recorded: the hostname conflicts, and the other hosts that may have gaps (Suspects)
 	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0
 	if !state.Changed && !hostsChanged {
 		return
@@ -77,8 +81,8 @@ func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 			if conflict.Winner.Listener == "" {
 				continue
 			}
-			// On a Gateway listener, requests that the winner does not match fall through to wider hosts. Check these hosts too, but
-			// only for the winner's hostname.
+			// On a Gateway listener, a request that the winner does not match falls through to the wider hosts. So they get requests of the loser
+			// too, and must be checked. Setting Name limits that check to the requests for the winner's hostname.
 			conflict.Name = conflict.Winner.Name
 			for _, wider := range st.widerHosts(conflict.Winner) {
 				conflictsByHost[wider.Key()] = append(conflictsByHost[wider.Key()], conflict)
@@ -88,7 +92,9 @@ func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 	return conflictsByHost
 }
 
-// mayOpenGap reports whether a conflict needs checking. Most conflicts during a migration do not, because the loser protects nothing.
+// mayOpenGap reports whether a conflict needs checking. It does if the loser has access checks of its own, or if a listener requires client
+// certificates. It also does if the winner is a suspect, or keeps the hostname only through a last good version. Most conflicts during a
+// migration are none of these.
 func (st *Stage) mayOpenGap(conflict core.HostConflict) bool {
 	_, winnerIsSuspect := st.Gaps.Suspects[conflict.Winner]
 	involvesClientCertificates := conflict.MutualTLSListener != ""
@@ -173,7 +179,8 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 		next.host = st.withClosings(host, found)
 		next.gaps = found.Gaps
 	}
-	// Put the result into the model if an earlier stage has rebuilt the host, or if the model has a different result.
+	// The model must end up with next.host. Without any action, it would keep hostInModel from the previous build. But if an earlier stage has
+	// rebuilt the host, ChangedHosts has that host without its gaps closed, and this entry must be overwritten in any case.
 	hostInModel := host
 	if last != nil {
 		hostInModel = last.host
@@ -190,8 +197,8 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
 	all := st.hiddenIngressPaths(host)
 	all = append(all, st.hiddenByWithdrawnRules(host, served)...)
-	// A protected Gateway API rule may have the same match as an earlier rule. The Gateway API gives the requests to the earlier rule, so that
-	// rule may keep them (ByRightfulWinner). Duplicates returns the indexes of such protected rules.
+	// Two Gateway API rules may have the same match. If the later one is protected, the earlier one hides it. Duplicates returns the indexes
+	// of such protected rules. The Gateway API prescribes that the earlier rule wins, so this gap is only reported (ByRightfulWinner).
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
@@ -209,7 +216,7 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 }
 
 // hiddenIngressPaths lists the protected paths of Ingresses that are not served, because their regex is invalid or because an older Ingress
-// has the same path. Each rule gets its own entry in the result, because several rules may have the same path.
+// has the same path. The result has one entry for each of these paths.
 func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) {
 	unserved := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
 	rules := protection.RulesOf(host.Key(), unserved.Routes)
@@ -225,8 +232,8 @@ func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) 
 
 // hiddenByWithdrawnRules lists the rules that would get the requests of the host's withdrawn rules, if it has any.
 //
-// For example, an edit removes the public rule /reports, so that the protected rule "/" should take over. But the edit is invalid, so the
-// object's last good version stays in use. Its rule /reports is then "withdrawn", and hides "/".
+// For example, an invalid edit removes the public rule /reports, so that the protected rule "/" should take over. The withdrawn rule
+// /reports is still served, and so hides "/".
 func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Rule) []protection.Hidden {
 	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
 	if !slices.ContainsFunc(served, isWithdrawn) {
@@ -234,14 +241,15 @@ func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Ru
 	}
 	rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
 	for _, wider := range st.widerHosts(host.Key()) {
-		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, it stays in the first host that has rules, so stop as
-		// soon as there are any.
+		// On a Gateway listener, a request falls through all wider hosts, so add the rules of all of them. With Ingresses, a request never leaves
+		// a host that exists. A wider host would then take over only if the edit had removed every rule, so add only the first one, and only
+		// then.
 		if host.Listener == "" && len(rules) > 0 {
 			break
 		}
 		widerRules := protection.RulesOf(wider.Key(), wider.Routes)
 		for _, r := range slices.DeleteFunc(widerRules, isWithdrawn) {
-			r.Index = len(served) // Rank it behind all rules of this host.
+			r.Index = len(served) // Index is a rule's place in the matching order, and a wider host is tried after all rules of this host.
 			rules = append(rules, r)
 		}
 	}
@@ -275,7 +283,7 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	if conflict.WonByLastGoodVersion {
 		hidden.Why = protection.ByWithdrawnHost
 	} else if winnerVerifiesClients {
-		hidden.Why = protection.ByRightfulWinner // It admits only clients with a certificate, so it may keep the requests.
+		hidden.Why = protection.ByRightfulWinner // The winner admits only clients with a certificate, so the gap is only reported.
 	}
 	// If the loser's listener requires a client certificate, that counts as a check of each of its rules. Checks is a fingerprint of a rule's
 	// access control, so appending any text makes it differ from that of a rule without this check.
@@ -311,8 +319,9 @@ func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 	return st.widerHosts(conflict.Loser)
 }
 
-// withClosings returns a copy of the host that enforces the findings. A route in findings.FullyClosed rejects all its requests, and a route
-// in findings.Closings rejects some of them. If there is nothing to reject, it returns the host itself.
+// withClosings returns a copy of the host with its gaps closed. A "closing" describes some requests that a route must reject, such as those
+// for /admin on the route "/". findings.Closings has the closings of each route, and a route in findings.FullyClosed must reject all its
+// requests. If there is nothing to reject, withClosings returns the host itself.
 func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
 	if len(findings.Closings)+len(findings.FullyClosed) == 0 {
 		return host
@@ -358,8 +367,8 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 	}
 	problems := map[problem.Problem]struct{}{}
 	for p, gap := range firstGapByPair {
-		served := st.Inputs.Entries[p.served].Parsed
-		protected := st.Inputs.Entries[p.protected].Parsed
+		served := st.Inputs.Entries[p.served].Parsed       // the newest version of the object that gets the requests
+		protected := st.Inputs.Entries[p.protected].Parsed // the newest version of the object with the hidden rule
 		objects := []*versions.Version{served}
 		if !gap.Served.Withdrawn { // If a withdrawn rule gets the requests, only its invalid object is at fault.
 			objects = append(objects, protected)

@@ -26,11 +26,11 @@ import (
 // such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener). The key of an
 // Ingress's host has no listener.
 //
-// A core.Entry holds the versions of one object. Parsed and Newest are its newest version, without and with its policies attached. Served
-// is the version in effect, which is the last good version if the newest one is invalid.
+// A core.Entry holds the versions of one object. Parsed is its newest version as it was read, and Newest is that version with its policies
+// attached. Served is the version in effect, which is the last good version if the newest one is invalid.
 
-// maxWarnedRules limits the warnings when an Ingress wins a hostname. The oldest route of the losing host always gets a warning. Any other
-// route gets one only if it has a rule among the host's first maxWarnedRules rules.
+// maxWarnedRules limits how many routes get a warning when an Ingress wins their hostname. Only the routes of the host's first
+// maxWarnedRules rules are warned, and the oldest route.
 const maxWarnedRules = 16
 
 // hostNameAssignment tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
@@ -47,7 +47,7 @@ type hostNameAssignment struct {
 	stale bool
 
 	contestedPorts []*model.Port                    // ports shared with Ingresses, or between namespaces
-	reservations   map[model.HostName][]reservation // has an entry for each hostname with a conflict
+	reservations   map[model.HostName][]reservation // by hostname; the list is empty for a hostname that has only problems
 	result         *model.Gateways                  // the result: gateways with the reserved hostnames added
 }
 
@@ -208,8 +208,10 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 			return
 		}
 	}
+	// With no Ingress to compete, the listener gets the hostname. It needs a reservation only if the proxy would choose something else by
+	// default: a more specific listener (mustReserve), or a catch-all Ingress.
 	if ingress == nil && !mustReserve && !c.catchAllIngressHidesTLSRoute(port, listener) {
-		return // The proxy chooses this listener by default.
+		return
 	}
 	route := c.oldestRoute(listener)
 	if route == nil { // No route names this hostname, so there is nothing to reserve it for.
@@ -273,8 +275,8 @@ func (c *nameContest) recordRouteWin(port *model.Port, listener model.ListenerID
 	c.warnOfPassthrough(port, listener, ingress)
 }
 
-// winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions of all objects were served. oldest is
-// the served version of the oldest object on the winning side.
+// winsByLastGoodVersion reports whether the winner of a conflict wins only because an invalid edit has not taken effect. oldest is the
+// served version of the oldest object on the winning side.
 //
 // For example, an old Ingress wins shop.example.com against an HTTPRoute. An edit moves the Ingress to another hostname, but is invalid.
 // The last good version stays in use, and keeps the hostname that should now go to the HTTPRoute.
@@ -283,6 +285,7 @@ func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict c
 	if !editRemovesHost {
 		return false
 	}
+	// Repeat the contest as if all edits had taken effect. The result is true if the loser would then win.
 	winner := c.oldestRemaining(conflict.Winner)
 	loser := c.oldestRemaining(conflict.Loser)
 	if loser == nil {
@@ -309,8 +312,9 @@ func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	return slices.MinFunc(entries, core.CompareAge)
 }
 
-// warnOfPassthrough warns on both objects if a TLSRoute has won the hostname of an Ingress with access control. The proxy cannot see the
-// requests inside TLS, so it cannot reject just the protected ones. The Ingress's access control is then not enforced.
+// warnOfPassthrough warns both objects if a TLSRoute has won the hostname of an Ingress with access control. If an HTTPRoute wins, a later
+// step can reject the requests that the Ingress protects. The proxy cannot see the requests of a TLSRoute, so a warning is all that is
+// possible.
 func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	route := c.tlsRoute(id)
 	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
@@ -344,7 +348,7 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 // the hostname.
 func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, mustReserve bool) {
 	var seenNamespaces []string
-	var winnerCreated time.Time // the age that a route must beat to take the hostname from winner
+	var winnerCreated time.Time // a route must be older than this to take the hostname from winner
 	owners := c.assignment.listenerOwners
 	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
@@ -364,8 +368,8 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			continue
 		}
 		currentOwner := owners[winner]
-		// The route has no competitor in two cases: its own namespace has added the more specific listener, or the same route is also the oldest
-		// one on that listener.
+		// Do not take the hostname away from the more specific listener if that listener does the route no harm. That is the case if the route's
+		// own namespace has added the listener, or if the same route is also the oldest one there.
 		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
 			continue
 		}
@@ -456,7 +460,8 @@ func (n *hostNameAssignment) withReservations() *model.Gateways {
 		if len(list) == 0 {
 			continue
 		}
-		// A record has room for twice MaxPortNameBytes. The listeners' own hostnames go in first, and the reservations get the rest.
+		// The record of a port has room for 2 * MaxPortNameBytes of hostnames. The listeners' own hostnames go in first, and the reservations get
+		// the rest.
 		bytesLeft := 2 * placement.MaxPortNameBytes
 		for name, id := range port.Listeners {
 			bytesLeft -= placement.NameBytes(name, id)

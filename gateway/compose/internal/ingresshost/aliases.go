@@ -31,19 +31,21 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
+		// why is the reason for rejecting the request, or "". Once there is a winner, a request is only accepted if it asks for the same thing.
+		// It then adds nothing to the host, so WhyAliasRefused need not examine it.
 		why := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
 		if why == "" && winner == nil {
 			why = st.WhyAliasRefused(alias)
 		}
-		if why == "" { // The request is the first valid one, or it asks for the same thing as the winner.
+		if why == "" {
 			if winner == nil {
 				winner = &alias
 			}
 			continue
 		}
 		problems = append(problems, aliasConflictWarning(alias, why))
-		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. The Service would then be open
-		// under that name. Record the conflict, so that a later stage looks for such a gap in the protection.
+		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. Clients could then reach the Service
+		// under that name without the login. Record the conflict, so that a later stage can reject or report such requests.
 		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
 		hasAccessChecks := alias.Entry.AccessFingerprint != ""
 		if wouldServeContent && hasAccessChecks {
@@ -85,7 +87,8 @@ func aliasConflictWarning(a core.AliasClaim, why string) problem.Problem {
 		"%s: the name %q is not used: %s", setting.Title, a.Name, why))
 }
 
-// WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may.
+// WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may. An alias that only redirects copies
+// nothing, and is always allowed.
 func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	if alias.Redirect {
 		return ""
@@ -128,7 +131,8 @@ func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Rou
 	return cached // All routes are equal, so the aliases can share the slice too.
 }
 
-// buildAlias builds the virtual host of an alias. ib is a build of the original host, and ib.entries are that host's Ingresses.
+// buildAlias builds the virtual host of an alias. ib is a new build of the original host, and ib.entries are that host's Ingresses. For a
+// copy, the original host is built once more under the name of the alias.
 func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoutes) Built {
 	var out Built
 	if alias.Redirect {

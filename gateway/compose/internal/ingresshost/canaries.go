@@ -136,7 +136,8 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.Version.Canary.HasAccessControl && main.isPublic() { // The canary has access control annotations of its own.
+		// The access control annotations of a canary are ignored. The canary is still used, so warn if its requests pass no check at all.
+		if c.Version.Canary.HasAccessControl && main.isPublic() {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
@@ -146,8 +147,9 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 	}
 }
 
-// checkCanaryAccessControl returns false, and reports a problem, if a canary asks for more protection than its main path has.
-// A canary's requests pass only the access control of the main Ingress, so using such a canary would expose its backend.
+// checkCanaryAccessControl returns false, and reports a problem, if the canary c must not be used. A canary's requests pass only the access
+// control of the main Ingress. So the canary is left out if it relies on an nginx snippet or on an EdgePolicy for protection that the main
+// Ingress lacks. Other annotations for access control do not count here, and only get a warning in addCanaries.
 func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	if c.Version.Canary.SnippetRestrictsAccess && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
@@ -175,8 +177,9 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	if service == nil {
 		return canary.Canary{}, false
 	}
-	// The canary's Service may lead to a backend in another namespace, which trusts a header such as X-User because its own routes set
-	// that header after a login. Through this route, a client could forge it. So strip such headers, or else leave the canary out.
+	// An ExternalName Service can lead to a backend in another namespace. That backend may trust a header such as X-User, because its own
+	// routes set the header after a login. A client could forge the header by coming through this route instead. So make the route remove such
+	// headers. If it cannot, leave the canary out.
 	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
 	whyNotStripped := ib.StripForgeableHeaders(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
@@ -187,7 +190,7 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
 	mainPathIsRegex := main.matching == asUserRegex
-	if choice.Cookie && !mainPathIsRegex { // A regex cannot be the Path attribute of a cookie.
+	if choice.Cookie && !mainPathIsRegex { // The main path becomes the Path attribute of the sticky cookie, which cannot be a regex.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
 	// Variant distinguishes upstreams for the same Service port that have different balancing settings.

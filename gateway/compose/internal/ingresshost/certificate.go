@@ -20,15 +20,15 @@ import (
 // the version of the Ingress that is in effect (Served), and the newest version (Parsed). A "section" is one element of an Ingress's
 // spec.tls list. The parsed sections are in IngressTLS.TLS.
 
-// maxSectionsTried limits the sections that are searched for a matching certificate when no section lists the host. Without a
-// limit, one Ingress with thousands of hosts and sections could take seconds to build.
+// maxSectionsTried limits how many sections have their certificate compared with the hostname, which happens if no section lists the host.
+// Without a limit, one Ingress with thousands of hosts and sections could take seconds to build.
 const maxSectionsTried = 64
 
 // tlsCandidate is the section of one Ingress that applies to the host.
 type tlsCandidate struct {
 	ingress           *versions.Version
 	section           *claim.TLS
-	appliesExplicitly bool // The section lists the host, or lists no hosts and so applies to all.
+	appliesExplicitly bool // The section lists the host, or has no hosts at all. It is false if only a certificate or a wildcard matches.
 }
 
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
@@ -38,8 +38,9 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
-	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. The loop goes on after that, to record the
-	// other Ingresses with TLS, and to warn those that name another Secret.
+	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. The loop goes on after that, for two reasons.
+	// It collects all Ingresses with TLS in ib.ingressesWithTLS, from which HTTPS redirects and HSTS are derived later. It also warns each
+	// younger Ingress that explicitly asks for another Secret for this host.
 	var winner tlsCandidate
 	for _, e := range ib.entries {
 		c, ok := ib.findTLSSection(e.Served)
@@ -58,7 +59,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		}
 	}
 	if winner.ingress == nil {
-		return ib.certificateOfWildcardHost() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
+		return ib.borrowCertificate() // No Ingress configures TLS for the host, but a wildcard's certificate or the default one may fit.
 	}
 	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
 	if winner.section.Secret != "" && ib.mustKeepDefaultCertificate(oldest, winner) {

@@ -26,10 +26,12 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if len(ib.entries) == 0 {
 		return configured, hasTLS
 	}
+	// If the host names no Secret, and the default certificate does not fit it either, the administrator's settings may turn ACME on for the
+	// host without any annotation.
 	hasReadSecret := len(ib.SeenSecrets) != secretsBefore
 	lacksCertificateSource := !hasReadSecret && !ib.stage.defaultCertificateCovers(ib.key)
 	acmeRequester := ib.findACMERequester(lacksCertificateSource) // the Ingress that requests an ACME certificate, or nil
-	// ACME certificates are candidates unless the host's oldest Ingress has opted out of ACME.
+	// Stored ACME certificates are candidates even if no Ingress requests one, unless the oldest Ingress has opted out of ACME.
 	var acmeKeys []snapshot.Key
 	if acmeRequester != nil || ib.entries[0].Served.IngressTLS.ACME != claim.ACMERefused {
 		acmeKeys = ib.Options.ACME.StoredFor(ib.Name) // A key is the namespace and name under which a certificate is stored.
@@ -50,7 +52,8 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 	hadSecretWarning := ib.dropSecretWarningsSolvedByACME(firstNewProblem, choice)
 
-	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
+	// Keep the result of configuredCertificate if there is no certificate for the host at all, or if the choice is the default certificate. A
+	// host without a Secret has no other configured candidate, and gets the default certificate anyway.
 	choseDefault := configured == "" && !choice.IsFromACME()
 	if choice.Rank == certs.Absent || choseDefault {
 		return configured, hasTLS
@@ -119,8 +122,9 @@ func (ib *ingressBuild) configuredCandidates(configured model.CertificateID) []s
 	if configured != "" {
 		keys = append(keys, certs.KeyOf(configured))
 		if ib.stage.certs.LastGoodCertificate(keys[0]) == nil {
-			// The Secret is broken. The proxy keeps the last good certificate that it has, or else falls back to the default certificate by itself.
-			// So the default certificate must not be chosen here.
+			// The Secret is broken, and the daemon has never seen a certificate in it. The proxy may still have one from before the daemon started.
+			// So do not offer the default certificate, which would replace that one. If the proxy has none, it falls back to the default certificate
+			// by itself.
 			return keys
 		}
 	}

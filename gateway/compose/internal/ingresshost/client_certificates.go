@@ -18,8 +18,11 @@ import (
 // An Entry is one of these Ingresses, and its field Served is the version in use. A candidate is one path of an Ingress.
 // A "requester" is an Ingress that asks for client certificates. ib.handshake.mutualTLSIngresses lists them, oldest first.
 //
-// All paths of a host share one TLS handshake. For example, if the Ingress shop/admin requires certificates on shop.example.com, the
-// paths of shop/web on that host require them too.
+// All paths of a host share one TLS handshake, so the host has only one CA. ib.handshake.usesHostCA is true for the requesters that name
+// this CA, and false for those that name a different or an unusable one.
+//
+// The request of one Ingress also applies to the others. For example, if the Ingress shop/admin requires certificates on shop.example.com,
+// the paths of shop/web on that host require them too.
 
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
@@ -64,18 +67,17 @@ func clientCAProblem(ingress *versions.Version, reason problem.Reason, message s
 	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).WithOutcome(problem.PathsClosed)
 }
 
-// unknownCAName is a CA identifier that matches no CA in nginx.conf. A route with it responds to HTTPS requests with 503.
+// unknownCAName matches no CA in nginx.conf. A route that expects this CA therefore responds to every HTTPS request with 503.
 const unknownCAName = "none"
 
-// requireClientCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
-// of the oldest Ingress that requests certificates, which apply to the whole host. It returns a reason if the route must fail closed.
+// requireClientCertificate adds client certificate verification to r, the route of the path c. It combines the settings of the path's own
+// Ingress with those that it inherits from the oldest requester (see hostWideRequester). It returns a reason if the route must fail closed.
 func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) string {
 	if len(ib.handshake.mutualTLSIngresses) == 0 {
 		return ""
 	}
 	ownSettings := c.Version.IngressTLS.ClientCertificates
-	// A host has only one CA in its TLS handshake. usesHostCA is false for an Ingress that names a different or an unusable CA, and such an
-	// Ingress fails closed.
+	// The path's own Ingress asks for a CA that the handshake does not use, so its clients cannot be verified.
 	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
@@ -92,7 +94,8 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	if inheritsSettings {
 		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
 	}
-	// If the CA of hostWideIngress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
+	// The path inherits a requirement that cannot be enforced, so it must fail closed. But plain HTTP requests need no certificate. If the
+	// path accepts those, as the path of an ACME challenge does, keep the route, and make only its HTTPS requests fail.
 	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
 		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
 		if !verification.Cleartext {
@@ -100,6 +103,7 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 		}
 		verification.Authority = unknownCAName
 	}
+	// A path that neither asks for certificates nor inherits such a request gets no filter.
 	if ownSettings != nil || inheritsSettings {
 		r.Filters = append(r.Filters, verification)
 	}

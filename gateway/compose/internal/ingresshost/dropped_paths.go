@@ -14,12 +14,14 @@ import (
 // droppedPaths builds the "blocking" routes, which return 503 for the paths that are dropped because they exceed a host's size quota.
 // Without such routes, the requests for a dropped path would fall through to a less specific path, which may lack its access control.
 //
-// The blocking routes need space too, so one short blocking prefix stands for many dropped paths. It consists of the longest served
-// Prefix path above them, a slash, and extraBytes more bytes. For example, if /api is served and extraBytes is 3, the blocking prefix
-// /api/ord blocks both /api/orders and /api/ordinals. Paths that other namespaces have below it are still served.
+// The blocking routes need space too, so many dropped paths share one short "blocking prefix". To get it, a dropped path is cut off
+// extraBytes bytes after its parent and the slash. The parent is the longest Prefix path above it that is still served. For example, /api
+// is served, and extraBytes is 3. The dropped paths /api/orders and /api/ordinals are then both cut to /api/ord, and one route blocks both.
+// A served path that is more specific than /api/ord still gets its requests.
 type droppedPaths struct {
 	// hostQuota provides three parallel lists in matching order: routes has the host's routes, candidates has the Ingress paths that they come
-	// from, and routeSizes has their sizes. Throughout this file, i is an index into these lists.
+	// from, and routeSizes has their sizes. Throughout this file, i is an index into these lists. hostQuota also says whether the host has
+	// regexes (hasRegexes), and which of them were dropped for being too slow (droppedSlowRegexes).
 	*hostQuota
 	dropped    []bool // by route index
 	extraBytes int
@@ -40,8 +42,8 @@ type droppedPaths struct {
 // blockingPrefixSet holds the blocking prefixes for the dropped regexes of one namespace.
 type blockingPrefixSet struct {
 	prefixes map[string]struct{}
-	// minLengthByStart has, for each incomplete start of a prefix, the length of the shortest prefix that starts that way.
-	// For the single prefix /adm, the keys "/", "/a" and "/ad" all have the value 4.
+	// minLengthByStart answers the question "does a blocking prefix start with this text, and how long is the shortest one?". With /adm as the
+	// only blocking prefix, its keys are "/", "/a" and "/ad", and each has the value 4.
 	minLengthByStart map[string]int
 }
 
@@ -102,8 +104,9 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
-	// Prefer a Prefix match. It can only match whole segments, so /api/v1/or is cut back to /api/v1. A regex is needed in two cases:
-	//   - Cutting would leave only the served prefix, as with /api/ord below /api.
+	// Block the path with a Prefix match if possible. Such a match covers only whole segments, so the blocking prefix /api/v1/or is cut back
+	// to /api/v1. A regex is needed instead in two cases:
+	//   - Cutting back would leave the served parent itself. For example, /api/ord would become /api.
 	//   - The host has regexes, which could take precedence over a Prefix match.
 	lastSlash := strings.LastIndexByte(path[:blockingLength], '/')
 	if lastSlash > servedLength && !d.hasRegexes {
@@ -113,9 +116,11 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 	d.addBlockingRegex(i, model.Lower(path[:blockingLength]))
 }
 
-// blockRegexIfNeeded blocks the regex route with index i if it is dropped. If the route is not dropped, but could take the requests of an
-// earlier dropped regex of its namespace, it is dropped and blocked too. Otherwise it might serve those requests without their access
-// control.
+// blockRegexIfNeeded blocks the regex route with index i if it is dropped.
+//
+// It may also drop a route that has been kept so far. For example, a dropped regex has the blocking prefix /adm, and a later regex of the
+// same namespace is /admin/.*. The later regex is longer than /adm, so it would be tried before the blocking route. It could then serve
+// requests of the dropped regex without their access control, so it is dropped and blocked too.
 func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 	literalPrefix, _ := model.LiteralStart(match.Value) // such as "/api/v" for the regex /api/v[0-9]+
 	if literalPrefix == "" {
@@ -127,8 +132,8 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 		return
 	}
 	d.dropped[i] = true
-	// A short regex stays in place and returns 503 itself. The exception is a regex that was dropped for being slow, which must not run at
-	// all.
+	// A blocking prefix would save nothing for a short regex, so that regex stays in place and returns 503 itself. The exception is a regex
+	// that was dropped for being slow, which must not run at all.
 	if _, slow := d.droppedSlowRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
@@ -170,26 +175,26 @@ func (s *blockingPrefixSet) add(text string) {
 	}
 }
 
-// mayLoseRequestsTo reports whether a regex with the given literal prefix and length could take requests that one of the blocking prefixes
-// should block. For the blocking prefix /adm, there are two ways:
-//   - The regex lies within the prefix, like /admin/.*.
-//   - The regex is broader than the prefix, and long enough to be tried first, like /a[a-z]+/list.
+// mayLoseRequestsTo reports whether the blocking routes of this set could lose requests to a regex with the given literal prefix and
+// length. s may be nil. For the blocking prefix /adm, there are two such kinds of regex:
+//   - A narrower one, such as /admin/.*.
+//   - A broader one that is at least as long as /adm, such as /a[a-z]+/list. Longer regexes are tried first, so it would get /adm/list.
 func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength int) bool {
 	if s == nil {
 		return false
 	}
-	// The first way: the regex's literal prefix starts with a blocking prefix.
+	// The regex is narrower if its literal prefix starts with a blocking prefix.
 	for n := 1; n <= len(literalPrefix); n++ {
 		if _, found := s.prefixes[literalPrefix[:n]]; found {
 			return true
 		}
 	}
-	// The second way: a blocking prefix starts with the regex's literal prefix.
+	// The regex is broader if a blocking prefix starts with its literal prefix.
 	shortest, found := s.minLengthByStart[literalPrefix]
 	return found && regexLength >= shortest
 }
 
-// minBytes returns a lower bound on the encoded size of the routes.
+// minBytes returns a lower bound on the encoded size of the routes that buildRoutes would return.
 func (d *droppedPaths) minBytes() int64 {
 	var sum int64
 	for i, size := range d.routeSizes {

@@ -18,7 +18,7 @@ import (
 type handshake struct {
 	mutualTLSIngresses []*core.Entry        // the Ingresses that request client certificates, oldest first
 	usesHostCA         map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
-	caSecretID         string               // a hash of the namespace and name of the CA's Secret
+	caSecretID         string               // a hash of the namespace and name of the CA's Secret, by which routes refer to the CA
 	request            *serverRequest       // nil for the default handshake
 }
 
@@ -57,8 +57,9 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
 	ib.handshake.request = &serverRequest{server: server, caSecretID: ib.handshake.caSecretID, requester: requester}
-	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block.
-	// If the quota then denies the block, the host is built a second time, and this check withdraws its TLS settings.
+	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block. If the
+	// quota then denies the block, the host is built a second time. That build gets here, makes the paths that need the CA fail closed, and
+	// reports the ignored ciphers. The request above stays in place, so that the host gets its block as soon as there is room.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
 	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+

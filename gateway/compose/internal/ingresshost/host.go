@@ -56,7 +56,7 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			// An alias has no paths of its own. Passing nil for the paths reports each canary of this hostname as unmatched.
+			// This hostname has no Ingress rules of its own, so a canary for it has no main path. indexCanaries(nil) reports such canaries.
 			ib.indexCanaries(nil)
 			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
@@ -82,13 +82,14 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 		order = next.acmeOrder
 		dependencies = &next.Output
 	}
-	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths.
+	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths. With a nil host or order, these calls
+	// remove the entries of this hostname.
 	st.servers.recordRequest(key, next)
 	st.CertificateOrders.Set(key, order)
 	st.recordPassthrough(key, next)
 	st.recordACMESolvers(key)
-	// Gaps.Suspects is the set of hosts that a later stage searches for gaps in access control. Mark adds the host to the set if the condition
-	// is true, and removes it otherwise.
+	// Gaps.Suspects is the set of hosts in which a later stage looks for requests that bypass an access check. Mark adds the host to the set
+	// if the condition is true, and removes it otherwise.
 	collection.Mark(st.Gaps.Suspects, key, next != nil && st.mayBypassAccessControl(next))
 	previous := st.Hosts[key]
 	if next == nil {
@@ -96,9 +97,10 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	} else {
 		reuseUnchangedParts(previous, next)
 		st.Hosts[key] = next
-		st.routing.Use(core.HostUnit(key), dependencies)
+		st.routing.Use(core.HostUnit(key), dependencies) // records the Services, Secrets and upstreams that the host depends on
 	}
-	// Release the old dependencies, such as Services and Secrets, only after the new ones are registered.
+	// Release the dependencies of the previous version last. They are reference-counted, and those that both versions have must not drop to
+	// zero in between.
 	if previous != nil {
 		st.routing.Release(core.HostUnit(key), &previous.Output, dependencies)
 	}
@@ -155,7 +157,8 @@ func (ib *ingressBuild) build() Built {
 	beforeCertificate := len(ib.Problems)
 	host.Certificate, host.TLS = ib.chooseCertificate() // also fills ib.ingressesWithTLS
 	afterCertificate := len(ib.Problems)
-	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
+	// HSTS affects all paths of a host. So one namespace must not turn it on for an older Ingress of another namespace that has no TLS.
+	// appliesTo is false for such an Ingress.
 	lacksTLS := func(c candidate) bool { return !ib.ingressesWithTLS.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
 	ib.chooseHandshake() // sets ib.handshake
@@ -166,7 +169,7 @@ func (ib *ingressBuild) build() Built {
 		ib.currentPath = c
 		// Route makes the route, and calls Finish, which reads ib.currentPath.
 		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
-		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
+		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn // If the user has tried to remove the alias, that goes for each of its routes.
 		host.Routes = append(host.Routes, r)
 	}
 	passthrough := ib.choosePassthrough(candidates, host.Routes)
@@ -236,7 +239,8 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
-	// A rewrite target applies only to a path that is matched as a regex, and not while the Ingress returns 503.
+	// A path with a rewrite target is always a regex (asUserRegex), unless that regex cannot be run. Such a path returns 503, as do all paths
+	// of an Ingress with a ClosedReason, so it needs no rewrite.
 	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// The target is a full URL, and Origin is its scheme, host and port. As in ingress-nginx, the client is redirected there at once, without

@@ -16,10 +16,15 @@ import (
 // This file decides how, and in which order, the Ingress paths of one hostname are matched. It imitates ingress-nginx, but never lets
 // that expose a protected path, and never lets a new Ingress change the older paths of another namespace.
 //
-// A candidate is one path (Path) of one Ingress (Entry), and Version is the served version of that Ingress. orderPaths sets the candidate's
-// fields matching, pattern, sortKey and duplicate. A path is "protected" if its Ingress has access control, such as a login.
+// A candidate is one path (Path) of one Ingress (Entry), and Version is the served version of that Ingress. orderPaths sets four more
+// fields of each candidate:
+//   - matching says how the path is compared with a request.
+//   - pattern is the regex that the proxy runs for the path.
+//   - sortKey is the text whose length decides which regex is tried first.
+//   - duplicate marks the second copy of a path that must match in two ways, such as literally and as a regex.
 //
-// Where two paths conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
+// A path is "protected" if its Ingress has a check such as a login (see isProtected). Where two paths conflict, the older Ingress wins, and
+// recordLoss reports the conflict on the other Ingress.
 
 // matching says how an Ingress path is compared with the path of a request.
 type matching string
@@ -42,9 +47,8 @@ const endOfSegment = `(?:/|\z)`
 
 // orderPaths sorts the paths of a host into matching order, and decides how each is matched.
 //
-// Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats
-// every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
-// matching. A path that must match in two ways is added a second time, as a duplicate.
+// Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats every
+// path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal matching.
 //
 // For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
 // /about now also matches /ABOUT-us, whereas /cart is unaffected.
@@ -61,7 +65,8 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		return candidates
 	}
 	ib.hasRegexes = true
-	// The host has regexes, but regex mode is only on if at least one of them is in effect.
+	// Regex mode is off if none of the regexes counts, for example because all are invalid. The affected paths are then still converted to
+	// regexes, but to regexes that imitate normal matching.
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
 	unaffected, regexPaths := ib.splitByMatching(candidates, &regexes, regexMode)
 	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
@@ -87,7 +92,8 @@ func (ib *ingressBuild) splitByMatching(
 	candidates []candidate, regexes *hostWideSetting, regexMode bool,
 ) (unaffected, regexPaths []candidate) {
 	for _, c := range candidates {
-		// A default backend is always converted, because as an unaffected Prefix "/" it could take precedence over a regex.
+		// A default backend counts as the Prefix "/". It is always converted to a regex, which is tried after all longer regexes. As an
+		// unaffected Prefix, it could take precedence over them.
 		isUnaffected := !c.Path.IsFallback() && !regexes.appliesTo(c.Entry)
 		if isUnaffected {
 			unaffected = append(unaffected, c)
@@ -112,8 +118,9 @@ func (c *candidate) needsRegexDuplicate() bool {
 	return c.isProtected() && !c.Path.SkipsLogin()
 }
 
-// withDuplicatesOfExactPaths keeps Exact paths ahead of unaffected Prefix paths. An Exact path that was converted to a regex could
-// lose to such a Prefix. So it is also appended to the unaffected paths, and its regex is marked as the duplicate.
+// withDuplicatesOfExactPaths keeps Exact paths ahead of unaffected Prefix paths. For example, the Exact path /cart has been converted to a
+// regex, and another namespace has the unaffected Prefix /cart, which could win over that regex. So the Exact path is also appended to the
+// unaffected paths, where it comes first. Its regex is marked as the duplicate.
 func withDuplicatesOfExactPaths(unaffected, regexPaths []candidate) []candidate {
 	hasUnaffectedPrefix := slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact })
 	if !hasUnaffectedPrefix {
@@ -139,8 +146,9 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
 	}
-	// A broken Ingress normally has no effect on the others. But a protected Ingress may fail closed only because headgate cannot
-	// enforce its access control. ingress-nginx would have served it, so the other paths may rely on regex mode.
+	// An Ingress that fails closed is normally broken, and must not change how the paths of other Ingresses match. A protected Ingress is the
+	// exception, because it may fail closed only because headgate cannot enforce its access control. ingress-nginx would have served it in
+	// regex mode, and the other paths may rely on that mode.
 	if c.failsClosed() && !c.isProtected() {
 		return false
 	}
@@ -158,7 +166,8 @@ func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 	return newest == nil || !slices.ContainsFunc(newest.Paths, func(p claim.Path) bool { return p.Regex })
 }
 
-// isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
+// isProtected reports whether the path's Ingress has a check such as a login, even if headgate cannot enforce that check. An IP allow-list
+// from an annotation does not count. It is in Entry.AllowedClients.
 func (c *candidate) isProtected() bool {
 	hasUnenforceableAccessControl := c.Version.FailClosedReason != ""
 	return hasUnenforceableAccessControl || c.Version.HasRequestChecks()
@@ -219,8 +228,9 @@ func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, b
 	if compileError != "" {
 		return candidate{}, false
 	}
-	// A path that restricts access always gets its duplicate, which rejects requests until the proxy has checked the pattern. A public path
-	// gets its duplicate only in regex mode, and only after that check.
+	// A public path gets its duplicate only in regex mode, and only after the proxy has compiled the pattern. A path that restricts access
+	// always gets it, so that the restriction covers all requests that the pattern may be meant for. Until the proxy has compiled the pattern,
+	// that duplicate is a stand-in, and rejects those requests.
 	restrictsAccess := c.failsClosed() || c.Entry.AllowedClients != nil || c.isProtected()
 	runsAsRegex := regexMode && checkedByProxy
 	if !restrictsAccess && !runsAsRegex {
@@ -263,7 +273,7 @@ func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) [
 // anchorExactPaths makes an Exact path match only itself if the host also has the same path as a Prefix. In regex mode both would
 // otherwise become the same pattern, and one could expose the requests that the other protects.
 func anchorExactPaths(candidates []candidate) {
-	// For each path, find the oldest candidate that is not Exact. A stand-in is used only if there is no valid candidate.
+	// For each path, find the oldest candidate that is not Exact. Prefer a valid candidate to the stand-in for an invalid regex.
 	prefixes := map[string]*candidate{}
 	for i := range candidates {
 		c := &candidates[i]
@@ -284,10 +294,11 @@ func anchorExactPaths(candidates []candidate) {
 	}
 }
 
-// anchorExactPath appends an end anchor to the pattern of an Exact path, where that is safe. prefix is the Prefix with the same path. For
-// the path /a, a request for /a/b then goes to the Prefix.
+// anchorExactPath makes an Exact path match only itself, by appending an end anchor to its pattern. prefix is the Prefix with the same
+// path. For the path /a, a request for /a/b then goes to the Prefix. The pattern is left alone if it has an anchor already, if it belongs
+// to a stand-in, or if the user wrote it with regex syntax.
 func anchorExactPath(exact, prefix *candidate) {
-	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters() // An anchor would change its meaning.
+	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters()
 	if exact.matchesItselfOnly() || exact.matching == asStandIn || hasRegexSyntax {
 		return
 	}
@@ -300,8 +311,9 @@ func anchorExactPath(exact, prefix *candidate) {
 		}
 		return
 	}
-	// The Exact path has the stricter access control. If its own Ingress enables regexes, it runs as a regex, so /a protects /a/b too. A
-	// Prefix of a younger Ingress, or a stand-in for an invalid regex, must not take those requests away, so add no anchor then.
+	// From here on, the Exact path has stricter access control than the Prefix. If its own Ingress enables regexes, the user has written /a as
+	// a regex, and may rely on it to protect /a/b too. An anchor would hand /a/b over to the Prefix. So add none if that Prefix was created
+	// later, or is only the stand-in for an invalid regex.
 	if exact.matching == asUserRegex {
 		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
 		if prefixIsYounger || prefix.matching == asStandIn {
@@ -412,7 +424,8 @@ func comparePaths(a, b candidate) int {
 // pathMatch converts a candidate into the match of its route.
 func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
-	// If regexes and unaffected paths are mixed, Under tells the proxy for which requests the regex takes precedence.
+	// The host has both regexes and unaffected paths. Under tells the proxy which of the two wins: for the requests that start with this text,
+	// the regex outranks every shorter Prefix path.
 	case c.matching != asKubernetesPath && ib.hasUnaffectedPaths:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
 	case c.matching != asKubernetesPath:
@@ -423,7 +436,7 @@ func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	return model.PathMatch{Type: model.PathPrefix, Value: c.Value}
 }
 
-// precedencePrefix returns the path's literal prefix in lower case. Only below that prefix may the regex win over an unaffected path.
+// precedencePrefix returns the value of PathMatch.Under: the plain text with which the path's requests start, in lower case.
 func (c *candidate) precedencePrefix() string {
 	switch {
 	case c.matching == asUserRegex:

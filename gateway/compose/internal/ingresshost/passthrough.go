@@ -26,8 +26,8 @@ type Passthrough struct {
 // choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS.
 //
 // ib builds one host from its Ingresses, ib.entries, which are sorted oldest first. An entry is one Ingress. Its field Served is the
-// version that is in effect, and Parsed is the newest version. candidates are the paths that these Ingresses ask for, and routes[i] is the
-// route of candidates[i].
+// version that is in effect, and Parsed is the newest version. A candidate is one path of the host, with its Ingress (Entry) and the served
+// version of that Ingress (Version). routes[i] is the route of candidates[i].
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	// The oldest suitable Ingress is chosen. The loop goes on after that, so that each later Ingress is told why its annotation is ignored.
 	var chosen *Passthrough
@@ -45,6 +45,8 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 				"the gateway has no https listener; ask the administrator to set listeners.https")
 			continue
 		}
+		// All TLS connections go to the backend of a single path "/". If that is the path of an older Ingress, e gets the same warning as an
+		// Ingress that has no such path.
 		root := rootPathWithBackend(e, candidates, routes)
 		olderIngressWasChosen := chosen != nil
 		if root == nil || olderIngressWasChosen {
@@ -103,18 +105,22 @@ func (ib *ingressBuild) warnOfUnusedPassthrough(e *core.Entry) {
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
 func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
-	// A named host must not be taken from an older Ingress of another namespace. model.AnyHost stands for rules without a hostname.
+	// An Ingress must not take a hostname away from an older Ingress of another namespace. The rules without a hostname (model.AnyHost) skip
+	// this check only to get a better message: whyCannotChangeTLS always rejects them.
 	for _, older := range ib.entries[:slices.Index(ib.entries, e)] {
 		if ib.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
 				older.Served.Key(), ib.Name)
 		}
 	}
-	return ib.whyCannotChangeTLS(e.Served) // for example, because the rule has no hostname
+	return ib.whyCannotChangeTLS(e.Served)
 }
 
-// bypassedAccessControl describes the access control that would be skipped if the Ingress e got its passthrough, or returns "". Only the
-// paths in e's namespace count. Other namespaces have other backends, and must not be able to disable the passthrough.
+// bypassedAccessControl describes the access control that would be skipped if the Ingress e got its passthrough, or returns "". For
+// example, the gateway could not enforce a login on /admin, because it would not see the requests.
+//
+// Only the paths in e's namespace count. The connections never reach the backends of other namespaces, and those namespaces must not be
+// able to disable the passthrough.
 func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		// Ignore other namespaces, and ACME challenges, which arrive over plain HTTP.
@@ -123,7 +129,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		}
 		pathOwner := c.Entry                             // the Ingress that has this path, which may be e itself
 		inspectsRequests := c.Version.HasRequestChecks() // for example, with a login
-		// An Ingress whose access control cannot be enforced returns 503. Another Ingress's passthrough must not get around that.
+		// An Ingress whose access control cannot be enforced returns 503, and the passthrough of e must not get around that. If e itself fails
+		// closed, no check is needed here, because a later stage then refuses the connections of its passthrough.
 		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
 		if inspectsRequests || otherIngressFailsClosed {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+

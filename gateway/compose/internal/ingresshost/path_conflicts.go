@@ -16,8 +16,8 @@ import (
 // them define. For example, if two Ingresses have shop.test/admin, the older one wins. The loser is remembered, because it may require a
 // login that the winner lacks.
 //
-// If a user makes an invalid edit, the last good version of the Ingress may stay in use. So this file can meet paths that the user has
-// already removed. They are marked as Withdrawn.
+// If a user makes an invalid edit, the last good version of the Ingress may stay in use. A path that the edit has removed is then still
+// served, and is marked as Withdrawn.
 
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
@@ -99,8 +99,9 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map
 			ib.recordLoss(c, winner)
 			continue
 		}
-		// Losing to an explicit "/" is normal, and is not reported. But if the user has removed that "/", they expect the access control
-		// of the default backend to apply. Remember the loss, so that this access control is not bypassed.
+		// Losing to an explicit "/" is normal, and is not reported. The exception is a "/" that the user has tried to remove. The user then
+		// expects the default backend, perhaps with a login, to get the requests. Remember that loss, so that a later stage can keep the requests
+		// from bypassing the login.
 		if winner.Path.Withdrawn {
 			ib.losses = append(ib.losses, loss{candidate: c, winner: winner.Path})
 		}
@@ -122,7 +123,7 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
 		checks := ib.ChecksOfPath(lost.Entry, lost.Path) // a fingerprint of the path's access control, or "" if it has none
-		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or its newest version has removed the path.
+		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or the user has removed it anyway.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several.
@@ -132,7 +133,7 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
-		// ib.losses is in the order of the conflicts, so ib.losses[i:] has any later conflict that the winner has lost.
+		// The winner may itself have lost a later conflict. ib.losses is in chronological order, so such a loss is in ib.losses[i:].
 		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
@@ -156,8 +157,9 @@ func matchesOfFinalWinner(winner *claim.Path, laterLosses []loss, matchesByPath 
 	return matchesByPath[winner]
 }
 
-// ingressesWithEarlierRegexes returns the Ingresses that still have a regex path from before their latest edit. Such a path is either still
-// served (Withdrawn), or is kept only to block its requests.
+// ingressesWithEarlierRegexes returns the Ingresses that still have a regex from before their latest edit. There are two ways in which such
+// a regex survives an invalid edit. Either the last good version is still served (Withdrawn), or an earlier stage has copied the regex into
+// the new version, as a path that rejects all requests.
 func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	ingresses := map[*core.Entry]bool{}
 	for i := range candidates {
@@ -184,9 +186,9 @@ func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) 
 		if !rejectedWhenParsed && !rejectedByProxy {
 			continue
 		}
-		// Suppose that a user changes "/(admin)" to the invalid "/(admin|metrics". All that is known about the invalid regex is that its paths
-		// start with "/", so blocking them would block the whole site. Skip it, because the earlier regex still applies, and is a better guess at
-		// what needs protection.
+		// Suppose that a user changes the protected regex "/(admin)" to the invalid "/(admin|metrics". The invalid regex reveals only that its
+		// paths start with "/", and blocking all of those would block the whole site. But "/(admin)" is still in effect, and is a better guess at
+		// what needs protection. So skip the invalid regex.
 		couldMatchAnyPath := urlmatch.LiteralPrefix(c.Path.Value) == "/"
 		if couldMatchAnyPath && hasEarlierRegex[c.Entry] {
 			continue
@@ -206,7 +208,7 @@ func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) 
 func (ib *ingressBuild) recordLoss(loser, winner candidate) {
 	ib.losses = append(ib.losses, loss{candidate: loser, winner: winner.Path})
 	if loser.Path.UnservableReason != "" {
-		return // The path comes from a version that is not served, so there is nothing to report.
+		return // The path was copied from a version that is not served, only to reject its requests. There is nothing to report.
 	}
 	subject := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(loser.Path.Value), typeName(loser.Path), ib.Name)
 	if loser.Path.IsFallback() {

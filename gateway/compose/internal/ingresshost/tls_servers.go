@@ -75,7 +75,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 		}
 	}
 	s.denied = denied
-	rebuild() // Rebuilding does not change the hosts' requests, so one pass is enough.
+	rebuild() // A denied host still requests the same block, so rebuilding cannot change the decision, and one pass is enough.
 	previousCount := len(s.result.Servers)
 	s.result = st.listServers()
 	s.changed = false
@@ -137,8 +137,8 @@ func (st *Stage) listServers() model.HostTLS {
 			hasWildcard = hasWildcard || key.Name.Wildcard()
 		}
 	}
-	// A specific host must not inherit the TLS settings of a wildcard that covers it. So list it without a Server, which selects the
-	// default block.
+	// nginx would give shop.example.com the TLS settings of *.example.com, unless the name is listed itself. So list each such host without a
+	// Server, which selects the default block.
 	if hasWildcard {
 		for key := range st.Hosts {
 			wildcard, covered := hosts[wildcardAbove(key)]

@@ -14,10 +14,13 @@ import (
 // An ingressBuild builds one host. ib.key identifies the host by its hostname and Ingress class, and ib.entries are the Ingresses that
 // have rules for it, oldest first. The field Served of an entry is the version of the Ingress that is in use.
 
-// certificateOfWildcardHost finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
-// certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of the
-// host's Ingresses has any spec.tls entry (AsksForTLS). Unlike in ingress-nginx, the certificate must be valid for the host.
-func (ib *ingressBuild) certificateOfWildcardHost() (model.CertificateID, bool) {
+// borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
+// certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS in two cases:
+//   - The matching wildcard host has TLS. The host then borrows that certificate.
+//   - One of the host's Ingresses has a spec.tls entry for some other hostname (AsksForTLS). The host then borrows the default certificate.
+//
+// Unlike in ingress-nginx, the borrowed certificate must be valid for the host.
+func (ib *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 	if id, found := ib.certificateOfWildcard(); found {
 		ib.ingressesWithTLS.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
 		return id, true
@@ -52,8 +55,9 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			}
 			continue
 		}
-		// Use the Secret if its certificate is valid for the host. Also use a Secret that broke while the daemon was down, because the proxy
-		// still has its last good certificate. In that case, readCertificate returns an error and no certificate.
+		// Use the Secret if its certificate is valid for the host. A Secret that has been broken ever since the daemon started cannot be checked,
+		// because the daemon has never seen a certificate in it. Use such a Secret too, because the proxy may still have its last good
+		// certificate.
 		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
 		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
