@@ -42,8 +42,8 @@ func Companions(h *component.Host, manager *Manager) component.Component {
 	}
 }
 
-// companions runs one reconciler for each cluster that has or needs a companion. Each has its own goroutine, so an API server that
-// hangs delays no other cluster. Of several clusters, the one that defines the routes is called the home cluster.
+// companions runs one reconciler for each cluster that has or needs a companion. Each has its own goroutine, so an API server that hangs
+// delays no other cluster. The home cluster is the one that defines the routes. The other clusters only add endpoints.
 type companions struct {
 	*layers.Notifier
 	host    *component.Host
@@ -74,8 +74,8 @@ func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, comple
 	return base, true
 }
 
-// reconfigure causes another build, to update the warnings. Reloading headgate.yaml has already caused a build, but in that build
-// addProblems still saw the previous value of reach.companions.
+// reconfigure requests another build, to update the warnings. A reload of headgate.yaml causes a build by itself, but that build runs
+// before the new configuration becomes the current one. So addProblems has still seen the previous value of reach.companions.
 func (c *companions) reconfigure(*config.Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +107,8 @@ func (c *companions) run(ctx context.Context) error {
 // updateReconcilers tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions
 // is off, a reconciler runs only until it has removed the remaining companions.
 func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
-	// A backend is a Service port in one cluster, and says whether it needs a companion. With the setting off, the list stays empty.
+	// A backend is a Service port in one cluster, and says whether it needs a companion. If reach.companions is off, backends stays empty, so
+	// that no Service counts as needing one.
 	var backends sorted.List[*reach.Backend]
 	if synced.Config.Reach.Companions {
 		backends = synced.Result.Backends
@@ -139,8 +140,8 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 			}
 			continue
 		}
-		// The demands list the Services of this cluster that have or need a companion. The list of backends covers all clusters, so DemandsOf
-		// needs the cluster's Qualifier to pick the right ones. The qualifier is "" for the home cluster, and the name for any other cluster.
+		// demands lists the Services of this cluster that have or need a companion. backends covers all clusters, and each backend names its
+		// cluster by a qualifier: "" for the home cluster, and the cluster's name for any other.
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
 		lacksAPIServer := cluster.Home && c.host.Cluster == nil // the routes come from files, so no Service can be created
 		if len(demands) == 0 || lacksAPIServer {

@@ -19,7 +19,8 @@ type coverage struct {
 	// backends holds the backends of each upstream, by the Qualifier of their cluster. The qualifier is "" for the home cluster, which defines
 	// the routes, and the name for any other cluster.
 	backends map[model.UpstreamID]map[string]*reach.Backend
-	// upstreams lists the upstreams in sorted order, each represented by its first backend.
+	// upstreams lists the upstreams in sorted order. Each is represented by its first backend, from whichever cluster. Such an entry is called
+	// servicePort below, because it stands for the port of the Service in all clusters.
 	upstreams []*reach.Backend
 }
 
@@ -35,12 +36,12 @@ func newCoverage(run *component.Sync) coverage {
 	return c
 }
 
-// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one. served is the entry of c.upstreams
-// that represents the upstream, and may belong to a different cluster.
-func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backend) string {
-	b := c.backends[served.Upstream][cluster.Qualifier()]
+// whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one. servicePort is the upstream's entry in
+// c.upstreams.
+func (c coverage) whyCannotServe(cluster *snapshot.Cluster, servicePort *reach.Backend) string {
+	b := c.backends[servicePort.Upstream][cluster.Qualifier()]
 	if b == nil {
-		return fmt.Sprintf("no such Service with port %d is known", served.Port)
+		return fmt.Sprintf("no such Service with port %d is known", servicePort.Port)
 	}
 	if !slices.ContainsFunc(b.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
 		return "no ready endpoint"
@@ -77,19 +78,19 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 	missing := map[snapshot.Key]Missing{}
 	services := map[snapshot.Key]bool{}
 	pods := map[netip.Addr]bool{}
-	for _, served := range c.upstreams {
-		key := served.Service
+	for _, servicePort := range c.upstreams {
+		key := servicePort.Service
 		services[key] = true
 		switch {
 		case !cluster.Covers(key.Namespace):
 			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
-		case !cluster.Home && served.HomeOnlyReason != "": // only the home cluster may serve it, as with an authentication server
-			missing[key] = Missing{Service: key.String(), Why: served.HomeOnlyReason, HomeOnly: true}
+		case !cluster.Home && servicePort.HomeOnlyReason != "": // only the home cluster may serve it, as with an authentication server
+			missing[key] = Missing{Service: key.String(), Why: servicePort.HomeOnlyReason, HomeOnly: true}
 		default:
-			if why := c.whyCannotServe(cluster, served); why != "" {
+			if why := c.whyCannotServe(cluster, servicePort); why != "" {
 				missing[key] = Missing{Service: key.String(), Why: why}
 			} else {
-				addReadyPods(pods, c.backends[served.Upstream][cluster.Qualifier()])
+				addReadyPods(pods, c.backends[servicePort.Upstream][cluster.Qualifier()])
 			}
 		}
 	}
@@ -113,29 +114,29 @@ func addReadyPods(pods map[netip.Addr]bool, b *reach.Backend) {
 // servicesLostWith lists the Services that work now, but would have no healthy endpoint with the clusters and traffic shares in next.
 func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 	var lost []string
-	for _, served := range c.upstreams {
-		if c.lastSync.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil {
+	for _, servicePort := range c.upstreams {
+		if c.lastSync.Result.Model.UpstreamNamed(servicePort.Upstream).Clusters == nil {
 			continue // only the home cluster serves this upstream, whatever the shares are
 		}
-		if c.outageReason(c.lastSync.Objects.Clusters, served) != "" {
+		if c.outageReason(c.lastSync.Objects.Clusters, servicePort) != "" {
 			continue // the upstream is down already
 		}
-		if why := c.outageReason(next, served); why != "" {
-			lost = append(lost, fmt.Sprintf("%s (%s)", served.Service, why))
+		if why := c.outageReason(next, servicePort); why != "" {
+			lost = append(lost, fmt.Sprintf("%s (%s)", servicePort.Service, why))
 		}
 	}
 	return slices.Compact(lost)
 }
 
 // outageReason returns why none of the clusters that get traffic can serve an upstream, or "" if one can.
-func (c coverage) outageReason(clusters []*snapshot.Cluster, served *reach.Backend) string {
+func (c coverage) outageReason(clusters []*snapshot.Cluster, servicePort *reach.Backend) string {
 	why := "no cluster with a weight lists its namespace"
 	for _, cluster := range clusters {
 		// Skip a cluster that is not configured for the namespace, or that gets none of its traffic.
-		if namespace := served.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
+		if namespace := servicePort.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
 			continue
 		}
-		reason := c.whyCannotServe(cluster, served)
+		reason := c.whyCannotServe(cluster, servicePort)
 		if reason == "" {
 			return ""
 		}

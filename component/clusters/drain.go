@@ -40,7 +40,8 @@ type Drain struct {
 // HostDrain describes the traffic that one gateway host still has to a cluster.
 type HostDrain struct {
 	Name string `json:"name"`
-	// Left says what keeps the cluster in use, such as "open connections: 2". It is empty if the cluster has drained on this host.
+	// Left says what keeps the cluster in use, such as "open requests and connections: 2". It is empty if the cluster has drained on this
+	// host.
 	Left []string `json:"left,omitempty"`
 	// Connections counts the requests in flight, the WebSockets, and the proxied TCP and UDP connections.
 	Connections int `json:"connections"`
@@ -152,9 +153,10 @@ func (m *Manager) drainHandler() http.Handler {
 
 // drainStatusOfOtherHosts asks the other hosts for their traffic to the cluster. A host that cannot be asked gets an entry with an error.
 func (m *Manager) drainStatusOfOtherHosts(ctx context.Context, cluster string) []HostDrain {
-	byName := m.silentHosts(ctx)
+	byName := m.silentHosts(ctx) // starts with an error for each host that sends no heartbeats; a host's result below replaces it
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
+	// m.channel only supplies the list of hosts. The call itself goes to drainHandler, over the channel of drainTopic.
 	results, err := group.CallAll(ctx, m.channel, group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster))
 	if err != nil { // No host could be asked. Report that under the placeholder name "(group)".
 		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}

@@ -47,8 +47,7 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 }
 
 // backendAddresses returns the pod and NodePort addresses of a cluster. An address belongs to the cluster if its value in the map is true.
-// The result includes pods that are no longer ready, because they keep their connections. Each node is also listed with port 0, because the
-// kernel's counters report flows with direct server return under the node's IP and port 0.
+// The result includes pods that are no longer ready, because they keep their connections.
 func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
@@ -58,6 +57,7 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 	}
 	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
 	usedServices := map[snapshot.Key]bool{}
+	// Port 0 is no real NodePort. The kernel's counters report flows with direct server return under the node's IP and port 0.
 	nodePorts := map[uint16]bool{0: true}
 	// A backend is one Service port in one cluster. It names that cluster by its Qualifier, which is "" for the home cluster, the one that
 	// defines the routes.
@@ -84,9 +84,9 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 			add(node.ExternalIPs, port)
 		}
 	}
-	// The pod networks of two clusters may overlap, so an address found above may really lead to another cluster. For each address that the
-	// proxy uses as an endpoint (peer), the proxy's configuration decides. The address is true if at least one upstream assigns it to this
-	// cluster, and otherwise false.
+	// The pod networks of two clusters may overlap. If both have a pod at 10.244.1.7:8080, the connections to that address reach only one of
+	// them. So for each address that the proxy connects to (a peer), the proxy's configuration overrides the result from above. Several
+	// upstreams may share a peer, and it counts for this cluster if any of them assigns it to this cluster.
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {

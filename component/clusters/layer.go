@@ -41,7 +41,8 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 			continue // its objects are base itself
 		}
 		watcher := s.watchers[c.Name] // nil if the cluster is not watched
-		// A cluster gets no endpoints if it is not watched, or if its kubeconfig mistakenly points to another configured cluster.
+		// A cluster gets no endpoints if it is not watched. The same goes for a duplicate: a cluster whose kubeconfig mistakenly points to
+		// another configured cluster.
 		if watcher == nil || s.duplicateOf(watcher, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
@@ -51,7 +52,8 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return &out, !m.starting.Load()
 }
 
-// Track implements layers.Tracker. It records which cluster the daemon is using as the home.
+// Track implements layers.Tracker. The daemon calls it with each snapshot that it builds from. The cluster from which that snapshot was
+// read is the home in use, so Track stores its name in homeInUse.
 func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	before := m.Home()
 	home := m.state.Load().homeOf(base)
@@ -72,8 +74,8 @@ func (m *Manager) Home() string {
 	return s.record.HomeAmong(s.clusters)
 }
 
-// homeOf returns the name of the cluster that a snapshot was read from. It identifies the cluster by the path of its kubeconfig,
-// and falls back to the recorded home.
+// homeOf returns the name of the cluster that a snapshot was read from: the configured cluster with the same kubeconfig path. If there is
+// none, it returns the home that the record or the configuration names.
 func (s *state) homeOf(base *snapshot.Snapshot) string {
 	return cmp.Or(s.ownerOf(base.Kubeconfig), s.record.HomeAmong(s.clusters))
 }
@@ -106,7 +108,7 @@ func (m *Manager) stillReading() string {
 	return ""
 }
 
-// catchUp waits until every cluster has been read or has failed.
+// catchUp waits until every cluster has been read or has failed, for `headgate status --wait`.
 func (m *Manager) catchUp(ctx context.Context) error {
 	if await(ctx, func() bool { return !m.starting.Load() && m.stillReading() == "" }) {
 		return nil

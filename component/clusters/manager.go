@@ -128,10 +128,10 @@ func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatche
 		}
 		previous := before[cluster.Name]
 		if previous != nil && previous.watchSettings == watchSettingsOf(c, cluster) { // same kubeconfig and namespaces
-			const noAgeLimit = 0 // the guard's MaxAge; outdated objects of this cluster must not make the host degraded
+			const noAgeLimit = 0 // With a limit, the guard would mark this host as degraded while this cluster's objects are out of date.
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
-			// The kubeconfig file may have been replaced by one that points to another cluster. The watch does not follow such a change without the
-			// administrator's consent, and a reload counts as that consent.
+			// If the kubeconfig file is replaced by one that points to another cluster, the watch waits for the administrator's consent before it
+			// switches. A reload counts as that consent.
 			previous.source.ConfirmKubeconfig()
 			watchers[cluster.Name] = previous
 			continue
@@ -156,7 +156,7 @@ func (m *Manager) modify(change func(*state) bool) {
 		if !changed {
 			return current
 		}
-		next.record.addNewClusters(next.clusters)
+		next.record.addNewClusters(next.clusters) // The record tracks the order in which the clusters were added.
 		return &next
 	})
 }

@@ -102,8 +102,8 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
-	// Report a kubeconfig that mistakenly leads to another configured cluster. The check compares this cluster with the objects of the last
-	// sync, so skip it if those objects came from this very cluster, as they do right after a change of the home.
+	// Report a kubeconfig that mistakenly leads to another configured cluster. duplicateOf compares c with the home of the last sync. Right
+	// after a change of the home, that is still c itself, which would look like its own duplicate. Skip the check in that case.
 	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
@@ -124,8 +124,9 @@ func (s *state) problemsOfRecord(saveError error) []string {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	// A migration is finished when the old cluster has been removed from the configuration. The record may then still name a cluster that has
-	// since been renamed, which is not a problem.
+	// A migration is finished once a cluster has been removed from the configuration, and at most one remains. There is no traffic to divide
+	// then. So it does not matter if the record names a cluster that the configuration lacks, such as the remaining cluster under an earlier
+	// name.
 	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}

@@ -64,7 +64,8 @@ Exit codes:
 // cluster must appear drained in two consecutive responses, because one response can miss a request that has just begun.
 func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (clusters.Drain, error)) (clusters.Drain, error) {
 	deadline := time.Now().Add(timeout)
-	// The first response is not printed. The daemon counts idle keepalive connections as busy until a second after the first call.
+	// The first response is not printed, because it overstates the traffic. The first call only asks nginx's workers to list their idle
+	// keepalive connections. Until they have done so, a second later, those connections count as busy.
 	last, err := fetch()
 	if err != nil {
 		return last, err

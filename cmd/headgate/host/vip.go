@@ -74,9 +74,10 @@ Exit codes:
 
 // loadVIPConfig loads the configuration for the VIP process. err is set if there is no usable configuration.
 //
-// If the configuration file is invalid, fileErr says why, and c is the last configuration that the daemon accepted. The daemon has fewer
-// privileges than the VIP process, so some keys of the daemon's copy are not trusted. ignoredKeysWarning names the keys that were ignored
-// for this reason, or is "".
+// If the configuration file is invalid, fileErr says why, and c comes from the daemon's copy of the last configuration that it accepted.
+// The daemon has fewer privileges than the VIP process, and must not control that process through this copy. TrustedByVIP therefore takes
+// the keys of the VIP process from a second copy that root has saved or, without one, removes the hook commands. ignoredKeysWarning names
+// the keys that have changed as a result, or is "".
 func loadVIPConfig(cmd *cobra.Command) (c config.Config, ignoredKeysWarning string, fileErr, err error) {
 	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
 	if fileErr != nil {
@@ -85,8 +86,8 @@ func loadVIPConfig(cmd *cobra.Command) (c config.Config, ignoredKeysWarning stri
 	return c, ignoredKeysWarning, fileErr, err
 }
 
-// runVIP runs the VIP process until the context ends. A process that was started without VIPs asks for a restart when the configuration
-// gains some (ErrStartOver). runVIP then calls itself, which loads the configuration again.
+// runVIP runs the VIP process until the context ends. If the process was started without VIPs and the configuration gains some, process.Run
+// returns ErrStartOver. runVIP then calls itself, to start again with the new configuration.
 func runVIP(cmd *cobra.Command, _ []string) error {
 	c, ignoredKeysWarning, fileErr, err := loadVIPConfig(cmd)
 	if err != nil {
@@ -116,6 +117,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		log.Error("a part of the last accepted configuration is not used", "err", ignoredKeysWarning)
 		process.ConfigFaults = append(process.ConfigFaults, ignoredKeysWarning)
 	}
+	// The process calls Reread to get the current configuration, for example to see whether it has gained VIPs.
 	process.Reread = func() (config.Config, error) {
 		next, _, _, err := loadVIPConfig(cmd)
 		return next, err

@@ -126,13 +126,13 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return cli.Failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
 			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(currentNamespaces, ",")))
 	}
-	grantsByNamespace, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
+	hasGrantedSecretsMode, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
 	if err != nil {
 		return cli.Failed(err)
 	}
 	// Without --secrets, keep the mode that the cluster already has: access to all Secrets, or only to those of granted namespaces.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
-		plan.Roles.GrantedSecrets = grantsByNamespace
+		plan.Roles.GrantedSecrets = hasGrantedSecretsMode
 	}
 	if err := cluster.Apply(ctx, plan); err != nil {
 		return cli.Failed(err)

@@ -125,8 +125,9 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	// Collect the input from the files, and then from the cluster. Read replaces template variables that have no value by placeholders. It
-	// returns the strings.Replacer that restores those variables in the output.
+	// Collect the input from the files, and then from the cluster. If a file uses a template variable that has no value, Read puts a
+	// placeholder in its place. Read returns a strings.Replacer, with which the converter turns the placeholders in its output back into
+	// variables.
 	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
 	// Pass the flags --set and --accept on to the converter's options.
@@ -148,7 +149,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	} else if err != nil {
 		return cli.UsageError(err)
 	}
-	// Record the generated objects and the reasons why routes fail closed, so that a later run can recognize the user's edits.
+	// writeResults saves these two values with the output files, so that a later run can tell the user's edits from generated text.
 	f.generatedObjects = result.Objects
 	f.closingCauses = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.

@@ -36,16 +36,16 @@ func Kind() filter.Kind {
 		Access:    filter.Restricts,
 		Module:    "plugins.handler", // the Lua module that runs the filter
 		Policy:    filter.ReadsBlock("plugins", readBlock),
-		// Shared lists the kinds of values that are pushed under a name. The name ends in a hash of the content, from which a short password in
-		// the settings could be guessed. So headgate displays only the names that have ShowName.
+		// Shared lists the kinds of values that are pushed under a name. ShowName allows headgate to display that name. The names of settings and
+		// tasks stay hidden: they end in a hash that depends on the settings, from which a short password could be guessed.
 		Shared: []filter.Shared{
 			{Prefix: codePrefix, Prototype: Code{}, ShowName: true},
 			{Prefix: settingsPrefix, Prototype: Use{}}, // a Use holds one policy's settings for the plugin
 			{Prefix: taskPrefix, Prototype: Task{}},
-			{Prefix: taskListName, Prototype: TaskList{}, ShowName: true},
+			{Prefix: taskListName, Prototype: TaskList{}, ShowName: true}, // the list through which the proxy finds all tasks
 		},
-		// The daemon discards the entries of Secrets for which ReadsKey is false. A plugin's configuration may name any entry, so keep all
-		// entries that are small enough.
+		// ReadsKey says which keys of a Secret this filter may need, and the daemon discards the keys that no filter needs. A plugin's
+		// configuration may name any key, so keep every key whose value is small enough.
 		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
 	}
 }
@@ -150,7 +150,8 @@ func (e *Entry) resolve(env *filter.Env) error {
 	if err != nil {
 		return err
 	}
-	// The names are hashes of the content, so equal values are pushed only once.
+	// Both names end in a hash of the content, so routes with the same value share one pushed copy. The hash for the settings also covers the
+	// names of the policy and the plugin, so two policies never share their settings.
 	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, IsLoopFree: plugin.Finite}
 	e.Hooks = plugin.Hooks
 	e.CodeName = codePrefix + filter.Hash(filter.Encode(code))

@@ -74,9 +74,9 @@ func CheckField(field *snapshot.PluginField) error {
 	return nil
 }
 
-// validator validates configuration values against a schema. All that it needs for this is a lookup function, so the type is that function,
-// and its methods call their own receiver, lookUp. They do so for each value of the kind "url" or "secret". The function returns the string
-// that the plugin receives in place of text, for example a Secret's content in place of "NAME/KEY".
+// validator validates configuration values against a schema. It is a function type with methods, and the methods call their receiver,
+// lookUp, for each value whose kind is "url" or "secret". lookUp returns the string that the plugin receives in place of text. For example,
+// it turns the text "webhook/token" into the value of the key token in the Secret webhook.
 type validator func(b *filter.Block, kind, text string) string
 
 // validate validates a decoded JSON value, and returns a copy with the defaults filled in.

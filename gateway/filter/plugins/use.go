@@ -66,13 +66,15 @@ type useBuilder struct {
 	env *filter.Env // looks up Secrets and upstreams, and records problems
 	ca  []byte      // the CA bundle with which https URLs are verified
 	use Use
-	// err is the first error that env has reported.
+	// err is the first error about something that the configuration references, such as a missing Secret.
 	err error
 }
 
-// buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. b is the plugin's entry in the policy, and invalid
-// values are reported to it. The error is set if a referenced object is unusable. schema declares the fields of the configuration, and may
-// be nil.
+// buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. schema declares the fields of the configuration, and
+// may be nil. b stands for the plugin's entry in the policy.
+//
+// Mistakes are reported in two ways. An invalid value, such as a malformed URL, is recorded in b. An unusable reference, such as a missing
+// Secret, is returned as the error.
 func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	builder := useBuilder{env: env}
 	// b.Ref names an object in the policy's namespace. b.Setting names the field to blame if that object is unusable.
@@ -82,7 +84,7 @@ func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginFiel
 	}
 	config := spec.Config
 	if schema != nil {
-		// The validator calls builder.lookUp for each value that names a Secret or a URL.
+		// Convert builder.lookUp to the function type validator. Its method validateObject calls that function for each Secret and URL.
 		config = validator(builder.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // cannot fail, because config was decoded from JSON
@@ -140,7 +142,7 @@ func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
 		b.Refuse("", "%v", err)
 		return
 	}
-	// Despite its name, IdentityProviderUpstream suits any URL. It returns the upstream that an ordinary client would reach.
+	// Find the upstream that an ordinary client would reach with this URL. Despite its name, IdentityProviderUpstream suits any server.
 	id, problems := u.env.IdentityProviderUpstream(server, b.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.

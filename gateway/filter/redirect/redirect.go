@@ -40,9 +40,9 @@ type Filter struct {
 	// Relative applies if To is a path. The Location header then has only that path, without the scheme and host of the request.
 	Relative bool `json:"relative"`
 	URL      *URL `json:"url,omitzero"`
-	// HidesChecks is set if this is the redirect of the annotation app-root, and it has replaced a rule for "/" that had access checks. The
-	// proxy then refuses requests that could reach "/" in another way. For example, "/public/..;/" matches an open rule for /public, but a
-	// backend could read it as "/".
+	// HidesChecks matters for the annotation app-root, which replaces the rule for "/" with a redirect. It is set if the replaced rule had
+	// access checks. The proxy then still treats "/" as protected, and refuses requests that a backend could read as "/". An example is
+	// "/public/..;/", which matches an unprotected rule for /public.
 	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
@@ -95,7 +95,7 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	to := &URL{Scheme: model.Scheme(filter.ValueOr(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
-		// A valid filter sets only one of these two fields. Its query and fragment, if any, move into `to`.
+		// A valid filter sets only one of these two replacement paths. If that path has a query or a fragment, they move into `to`.
 		path.ReplaceFullPath = to.extractQueryAndFragment(r, path.ReplaceFullPath)
 		path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
 		to.Path = rewrite.ReadModifier(r, &path)

@@ -26,8 +26,9 @@ type Match struct {
 	// standard method. Methods that Gateway API lacks, such as PROPFIND, are then not matched at all.
 	FromNegatedMethod bool
 
-	// complexHost marks a HostRegexp that cannot be written as hostnames, and negatedHosts holds the negated Host matchers. resolveHost
-	// evaluates and clears both after the whole rule has been parsed.
+	// complexHost and negatedHosts hold host conditions that Gateway API cannot express, while the rule is being parsed. complexHost is set if
+	// Host comes from a HostRegexp that cannot be written as hostnames. Host.Name is then "", and only Host.traefikPattern limits the hosts.
+	// negatedHosts holds matchers such as !Host(`b.test`). resolveHost clears both fields at the end.
 	complexHost  bool
 	negatedHosts []Host
 }
@@ -155,8 +156,8 @@ func (m Match) coversIgnoringPath(other Match) bool {
 	return coversMethod && isSubset(m.Headers, other.Headers) && isSubset(m.Query, other.Query)
 }
 
-// complement returns the alternatives that together match all requests that m does not match. m must come from a single matcher, so only
-// one of its fields is set.
+// complement returns the alternatives that together match all requests that m does not match. m must come from a single matcher, such as
+// Method(`GET`), so only one of the cases below is needed.
 func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
@@ -177,9 +178,11 @@ func (m Match) complement() (all []Match) {
 	return all
 }
 
-// resolveHost applies the host conditions that Gateway API cannot express, and returns false if no request can match. For an exact host,
-// the conditions can be decided at once. In Host(`a.test`) && !Host(`b.test`), the negation is always true and is dropped. Host(`a.test`)
-// && !Host(`a.test`) matches nothing. For any other host, the conditions are recorded in OmittedMatcher.
+// resolveHost applies complexHost and negatedHosts, which Gateway API cannot express. It returns false if no request can match.
+//
+// For an exact host, the conditions can be decided at once. Host(`a.test`) && !Host(`b.test`) is just Host(`a.test`), and the negation is
+// dropped. If both names are the same, nothing matches. A complex HostRegexp needs no test here, because Intersect has already tested the
+// exact host against it. For any other host, the conditions are recorded in OmittedMatcher.
 func (m Match) resolveHost() (Match, bool) {
 	excluded := false
 	switch {

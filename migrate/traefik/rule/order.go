@@ -26,8 +26,10 @@ type Claim[T any] struct {
 //
 // A claim that would never receive a request is dropped. A claim that would steal requests is narrowed. If that is impossible, an extra
 // claim gives the overlap to the target of higher priority. For example, "POST" goes to target A and has priority over "/api", which goes
-// to B but ranks higher. Order then adds "POST /api" for A. An overlap is left alone if interchangeable reports that either target is
-// acceptable.
+// to B but ranks higher. Order then adds "POST /api" for A.
+//
+// interchangeable reports whether requests for the target first may go to the target second instead, as for two Traefik routers of equal
+// priority. Order leaves the overlap of such targets alone.
 func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool) []Claim[T] {
 	o := &ordering[T]{interchangeable: interchangeable}
 	for i, c := range claims {
@@ -35,16 +37,16 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 		o.add(c)
 	}
 	// Traefik's prefix /a/ becomes Gateway API's prefix /a, which also matches the bare path /a. In Traefik, that path goes to some other
-	// claim, such as the one for /. The loop below finds such prefixes, and gives the bare path back to the other claim.
+	// claim, such as the one for /. The loop below finds each claim c with such a prefix, and gives the bare path back to the other claim.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
-			// Describe the bare path as a claim of the lowest priority. This claim is never added. It only serves to find the claims from which it
-			// would steal, so that those get extra claims.
+			// c has no right to the bare path, so describe that path as a claim of the lowest priority. barePath is never added. It only makes
+			// addOverlapClaims add an extra claim for each claim that really matches the path.
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
-			// In Gateway API, the bare path is matched by c, so it competes with c's rank. It must not win even against a target that is otherwise
-			// interchangeable.
+			// In Gateway API, it is c that matches the bare path, so the extra claims must outrank c. They are needed even if the targets are
+			// interchangeable, because c never gets this path in Traefik.
 			neverInterchangeable := func(_, _ T) bool { return false }
 			o.addOverlapClaims(&barePath, c.rank(), neverInterchangeable)
 		}
@@ -78,12 +80,14 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 		return Match{}, false
 	}
 	overlap, found := higher.Intersect(c.Match)
-	// Intersect compares hosts as Traefik does, and Includes compares them as Gateway API does. c cannot steal a request that its hostname
-	// does not match in Gateway API.
+	// Intersect compares hosts as Traefik does, and Includes as Gateway API does. The two can disagree. For example, the Traefik pattern
+	// `.*example\.com` matches myexample.com, but its translation *.example.com does not. c cannot steal a request that its hostname does not
+	// match in Gateway API.
 	if !found || !c.Host.Includes(overlap.Host.Name) {
 		return overlap, false
 	}
-	// c wins the overlap if it ranks at least as high. It also wins if the other claim's hostname does not match the overlap in Gateway API.
+	// c wins the overlap if it ranks higher, and may win on a tie. It also wins if the other claim's hostname does not match the overlap in
+	// Gateway API.
 	onlyOwnHostCovers := !higher.Host.Includes(overlap.Host.Name)
 	return overlap, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
 }
@@ -122,11 +126,11 @@ func (o *ordering[T]) makesRedundant(existing, c *Claim[T]) bool {
 		return false
 	}
 	if existing.position == c.position {
-		// Both come from the same input claim. c is an extra claim for an overlap, and only helps if it ranks higher.
+		// Both have the same priority and target, because an extra claim inherits these from an input claim. c only helps if it ranks higher.
 		return slices.Compare(existing.rank(), c.rank()) >= 0
 	}
-	// By priority, the existing claim gets all requests of c. So c is kept only if it matches fewer requests and either target is acceptable
-	// for them.
+	// By priority, the existing claim gets all requests of c, so c is normally dropped. The exception is a c that is more specific, and whose
+	// target may get the requests instead. For example, /a/b is kept beside /a if both routers have the same priority in Traefik.
 	hasSameRequests := c.Covers(existing.Match)
 	return hasSameRequests || !o.interchangeable(existing.Target, c.Target)
 }
@@ -141,8 +145,8 @@ func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable 
 			continue
 		}
 		higher := o.claims[i]
-		// If the overlap does not outrank c, write its path as a long regular expression. That outranks a prefix and any shorter regular
-		// expression. It cannot outrank an exact path.
+		// The extra claim must outrank c. If it does not, write its path as a long regular expression, which outranks a prefix and any shorter
+		// regular expression. That is pointless if c has an exact path, which always ranks higher.
 		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksClaim(overlap) {
 			overlap.Path = intersectionAsLongPattern(higher.Path, c.Path)
 		}
@@ -166,5 +170,5 @@ func intersectionAsLongPattern(a, b Path) Path {
 	}
 }
 
-// maxClaims limits the number of extra claims if the rules overlap in very many ways.
+// maxClaims is the number of claims beyond which no extra claims are added. It matters only if the rules overlap in very many ways.
 const maxClaims = 50_000

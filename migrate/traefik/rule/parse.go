@@ -34,9 +34,8 @@ func Parse(text string) ([]Match, error) {
 	}
 	var matches []Match
 	for _, m := range all {
-		// resolveHost reports false for an alternative whose host is excluded by a negation, so that one is dropped. Traefik's prefix /a also
-		// matches /ab, but Gateway API's prefix does not. So splitStringPrefix makes two matches of it: one for /a and /a/b, and one for /ab.
-		if m, found := m.resolveHost(); found {
+		if m, found := m.resolveHost(); found { // found is false if a negated Host matcher excludes the alternative's host
+			// Traefik's prefix /a also matches /ab, but Gateway API's prefix does not. So split it into one match for /a and /a/b, and one for /ab.
 			matches = append(matches, m.splitStringPrefix()...)
 		}
 	}

@@ -168,33 +168,35 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		if slices.ContainsFunc(both.required, matcher.isDisjoint) {
 			return both, false
 		}
-		// Of two nested matchers, keep only the narrower one. Skip this matcher if it contains one that was kept. Otherwise, it replaces the kept
-		// matchers that contain it.
+		// If one matcher contains another, as /a contains /a/b, keep only the narrower one. So skip this matcher if it contains a kept one.
+		// Otherwise add it, and remove the kept matchers that contain it.
 		if !slices.ContainsFunc(both.required, matcher.contains) {
 			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(matcher) })
 			both.required = append(both.required, matcher)
 		}
 	}
 	for _, matcher := range slices.Concat(p.excluded, q.excluded) {
-		// No path is left if this matcher excludes all paths of a required one.
+		// No path is left if this excluded matcher contains a required one, for example if /a is excluded and /a/b is required.
 		if slices.ContainsFunc(both.required, matcher.contains) {
 			return both, false
 		}
-		if !both.excludes(matcher) { // otherwise the matcher is redundant
+		if !both.excludes(matcher) { // Skip the matcher if none of its paths is in the set anyway.
 			both.excluded = append(both.excluded, matcher)
 		}
 	}
 	return both, true
 }
 
-// excludes reports whether it is certain that the matcher a matches no path of the set.
+// excludes reports whether it is certain that the matcher a matches no path of the set. That is so if a is disjoint from a required
+// matcher, or lies within an excluded one.
 func (p Path) excludes(a pathMatcher) bool {
 	return slices.ContainsFunc(p.required, a.isDisjoint) || slices.ContainsFunc(p.excluded, func(b pathMatcher) bool { return b.contains(a) })
 }
 
 // covers reports whether every path of q is also in p. In doubt it returns false.
 func (p Path) covers(q Path) bool {
-	// Each matcher that p requires must contain one that q requires, and q must exclude everything that p excludes.
+	// q must be at least as strict as p. If p requires the prefix /a, q must require /a or something within it, such as /a/b. And q must not
+	// have any path that p excludes.
 	for _, required := range p.required {
 		if !slices.ContainsFunc(q.required, required.contains) {
 			return false

@@ -201,7 +201,7 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 		return nil, errPattern
 	}
 	var names []string
-	// Take an unescaped dot literally. Ignore case and a missing or present "$".
+	// An unescaped dot is taken as a literal dot. Hostnames are case-insensitive, and a pattern without "$" is treated as if it had one.
 	simplifyMarks := strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "")
 	for _, outline := range outlines(re) {
 		outline = simplifyMarks.Replace(strings.ToLower(outline))
@@ -214,7 +214,7 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 			names = append(names, "*"+rest)
 		case anchored && rest == text: // such as ^example\.com
 			names = append(names, rest)
-		default: // Any text may precede the name, as in .*example\.com.
+		default: // Any text may precede the name, as in .*example\.com. Approximate that by the name itself and its subdomains.
 			names = append(names, rest, "*."+rest)
 		}
 	}
@@ -299,8 +299,9 @@ func commonLiteralStart(alternatives []string) string {
 
 // ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
 // `^https://old\.example/docs/(.*)` gives "old.example" and "/docs/".
-// onlyWholeHosts is false if the pattern tests only a part of the hostname, as `^https://www\..*` does. ok is false if a path is not a
-// literal with an optional wildcard at its end, or if the pattern has too many alternatives.
+//
+// onlyWholeHosts is false if the pattern tests only a part of the hostname, as `^https://www\..*` does. ok is false if the pattern has too
+// many alternatives, tests the query, or has a wildcard in its path other than a final .* or .+.
 func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, ok bool) {
 	alternatives := outlines(re)
 	onlyWholeHosts = true
@@ -312,7 +313,8 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, 
 		pathStart := strings.IndexByte(text+"/", '/') // the end of the text if it has no path
 		host := strings.TrimRight(text[:pathStart], wildcardMarks)
 		path := strings.TrimRight(text[pathStart:], markDotStar+markDotPlus)
-		// A name that is followed by a wildcard counts as complete only if it has a dot: example\.com.* does, and www.* does not.
+		// A wildcard may follow the name. In example\.com.*, it probably stands for the path, so the name counts as complete. In www.*, it stands
+		// for the rest of the hostname. The two cases are told apart by whether the name has a dot.
 		name, _, _ := strings.Cut(host, ":")
 		followedByWildcard := host != text[:pathStart]
 		isComplete := !followedByWildcard || strings.Contains(name, ".")

@@ -27,8 +27,8 @@ const (
 // use.
 //
 // It probes paths. A path is a Service port together with the source address of its traffic. That source is either the host's own address,
-// or a shared address (a VIP), which moves between the edge hosts. One round of probes connects to a small sample of the Service's
-// endpoints. After a failed round, a path is a "suspect". It is "failing" once further rounds have confirmed the failure.
+// or a VIP, which moves between the edge hosts. One round of probes connects to a small sample of the Service's endpoints. A path whose
+// last round has failed is a "suspect". It is also "failing" once further rounds have confirmed the failure.
 type Services struct {
 	config  Config
 	network network
@@ -51,7 +51,7 @@ type network struct {
 
 type pathKey struct {
 	upstream model.UpstreamID
-	vip      netip.Addr // the load balancer address, or zero for traffic from the host's own address
+	vip      netip.Addr // the VIP of the load balancer, or zero for traffic from the host's own address
 }
 
 type pathEntry struct {
@@ -200,8 +200,8 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 	rounds.Wait()
 }
 
-// prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for
-// example because another host holds the shared address.
+// prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for example
+// because the source is a VIP that another host holds.
 func (s *Services) prepareRound(
 	wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr,
 ) (reach.ServiceRound, bool) {
@@ -217,11 +217,11 @@ func (s *Services) prepareRound(
 		return round, false
 	}
 	round.Source = source
-	isHostAddress := source.Interface == "" // Only a shared address comes with the name of its interface.
+	isHostAddress := source.Interface == "" // Interface is set only if the source is a VIP.
 	if isHostAddress {
 		return round, true
 	}
-	// The replies to the shared address arrive here only while this host has that address.
+	// The replies to a VIP arrive here only while this host holds that VIP.
 	if _, cached := localAddresses[source.Interface]; !cached {
 		localAddresses[source.Interface] = s.network.addressesOf(source.Interface)
 	}
@@ -248,7 +248,8 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
 		round.ControlOutcomes = outcomes[len(otherTargets):]
 	case entry.monitor.IsControlProbeDue() && len(controls) > 0:
-		// The Service responds. The monitor still asks for a probe of the control port from time to time.
+		// The Service responds. Probe the control port from time to time anyway, to learn whether a NetworkPolicy always blocks it. If so, a
+		// timeout on that port proves nothing when the Service fails later.
 		round.ControlOutcomes = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
@@ -270,7 +271,7 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 
 // connectAll connects to the targets in parallel, and returns the outcomes in the order of the targets.
 func (s *Services) connectAll(ctx context.Context, source reach.Source, targets []netip.AddrPort) []reach.Outcome {
-	var from netip.Addr // unless the source is a shared address, the kernel chooses it, as it does for nginx
+	var from netip.Addr // unless the source is a VIP, the kernel chooses it, as it does for nginx
 	if source.Interface != "" {
 		from = source.Address
 	}

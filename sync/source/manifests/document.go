@@ -44,10 +44,10 @@ func (e *syntaxError) Error() string { return e.text }
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
 	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
-		// The encoding is broken. If the text is UTF-16, its ASCII characters alternate with zero bytes. Remove those bytes, so that the text can
-		// still be salvaged.
+		// The encoding is broken, but content still holds Decode's best attempt. In undecoded UTF-16, ASCII characters alternate with zero bytes.
+		// Remove those bytes, so that the documents can be salvaged.
 		salvaged, _ := yamlDocuments(bytes.ReplaceAll(content, []byte{0}, nil))
-		return salvaged, notYAML(encodingErr, rawDocument{})
+		return salvaged, notYAML(encodingErr, rawDocument{}) // the error's line already counts from the start of the file
 	}
 	var jsonErr *syntaxError
 	if looksLikeJSON(content) {
@@ -178,7 +178,8 @@ func (y *yamlReader) parseDocument(part rawDocument) (*document, *syntaxError) {
 	if node == nil {
 		return nil, syntaxErr
 	}
-	// Parse the text again with Kubernetes' library, to read values as kubectl does (YAML 1.1 booleans, duplicate keys refused).
+	// The tree only provides line numbers. For the values, parse the text again with Kubernetes' library, which reads them as kubectl does: it
+	// takes yes and no as booleans (YAML 1.1), and refuses duplicate keys.
 	raw, err := kyaml.YAMLToJSONStrict(part.text)
 	if err != nil {
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
@@ -202,7 +203,7 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 	decoder := yaml.NewDecoder(bytes.NewReader(part.text))
 	err := decoder.Decode(&tree)
 	if err == nil {
-		// The YAML libraries silently stop after the first value, so check that nothing follows it.
+		// The first value is valid. The YAML libraries would silently ignore a second value, so decode again, and expect io.EOF.
 		err = decoder.Decode(new(yaml.Node))
 		if err == nil {
 			return nil, &syntaxError{
@@ -210,7 +211,7 @@ func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
 			}
 		}
 	}
-	if !errors.Is(err, io.EOF) { // EOF means success: the text holds at most one value.
+	if !errors.Is(err, io.EOF) { // io.EOF from either call of Decode means success: the text holds no value, or exactly one.
 		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
 	if len(tree.Content) == 0 { // tree is the document node, whose only child is the top-level value.

@@ -159,11 +159,15 @@ func (r *parseResult) readFileWithSyntaxError(name string, documents []document)
 	r.unserved = fromBrokenFile.objects
 }
 
-// mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.
+// mergeDrafts returns all drafts of the file. They come from four sources, in this order: the invalid documents, the valid documents of a
+// file with a syntax error, the drafts of the previous content, and served objects that have become unrecognizable.
+//
+// before is the result for the file's previous content, and served are the objects that are served for the file.
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
 	handled := map[objectID]bool{} // the objects that already have a draft, or need none
-	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Last good versions follow them.
+	// A valid object needs no draft. r.texts has one entry for each valid object, and these objects come first in r.objects. The rest of
+	// r.objects are last good versions that mergeWith has appended.
 	validObjects := r.objects[:len(r.texts)]
 	for _, o := range validObjects {
 		handled[o.id] = true
@@ -197,9 +201,9 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 			handled[d.id] = true
 		}
 	}
-	// Likewise, a Secret with passwords may be garbled beyond recognition, so that it has no draft, while its last good version is still
-	// served. The edit may have removed a user. So such an object, which grants access, gets a copy of itself as its draft. That makes it fail
-	// closed.
+	// A served object that is still not handled is a last good version whose document is garbled beyond recognition. If the object grants
+	// access, as a Secret with passwords does, it must fail closed, because the edit may have removed a user. Having any draft causes that, so
+	// use a copy of the object as its draft.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
@@ -242,7 +246,7 @@ func (d *draft) join(base snapshot.Object) snapshot.Object {
 	if role == roleGrant {
 		return nil
 	}
-	if role == roleBackendTLS {
+	if role == roleBackendTLS { // Use the last good policy if there is one, and otherwise the draft.
 		return cmp.Or(base, d.value)
 	}
 	hasEffectAlone := role == roleProtectsPaths || role == roleForeignPolicy

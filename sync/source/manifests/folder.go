@@ -28,8 +28,8 @@ type folder struct {
 	fault         *snapshot.Fault // why the last scan failed, or nil
 	faultWithPath string          // the message of fault with the folder's path in it, for the log and Health
 	diskIdentity  identityOnDisk  // detects that the folder was replaced
-	// suspicion says why deletions in the last scan may be accidental, for example because the folder is suddenly empty. It is "" if
-	// there is no such reason.
+	// suspicion says why deletions in the last scan may be accidental, for example because the folder is suddenly empty. It is "" if there is
+	// no such reason. It reaches the loss guard through Health.
 	suspicion string
 	saved     *lastGood // the last good objects of each file, saved across restarts
 	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
@@ -194,8 +194,8 @@ func isManifest(name string) bool {
 	return false
 }
 
-// refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from f.saved, the copy that
-// survives restarts.
+// refreshFile brings f.files[name] up to date. If the file is new to this process but cannot be read yet, its objects are restored from
+// f.saved, the copy that survives restarts.
 func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	path := filepath.Join(f.path, name)
 	known := f.files[name]
@@ -235,15 +235,15 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	}
 }
 
-// applyContent parses a completely written file, and merges the result with the file's previous objects.
+// applyContent parses the content that was just read, and merges the result into known, the state of the file from earlier scans.
 func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
 	hadGracePeriod := !known.keepMissingUntil.IsZero()
 	if hadGracePeriod && read.stamp == known.stamp {
-		return // The grace period continues as long as the file does not change.
+		return // The file is unchanged, and its grace period is still running. At the end of that period, refreshFile clears known.stamp.
 	}
-	// A missing stamp does not prove that the file is new, because refreshFile also clears the stamp of a known file to force another parse.
-	// So a file is new only if it also has no content and no objects.
+	// isNew means that this process has no earlier version of the file. A missing stamp alone does not prove that, because the stamp is also
+	// cleared to force another parse. So the content and the objects must be missing too.
 	hasStamp := known.stamp != fileStamp{}
 	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
 	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
@@ -267,7 +267,7 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 		known.parsed = f.saved.restore(path, f.origin(name))
 	}
 	if mayBeIncomplete {
-		f.keepMissing(name, known, result) // starts the grace period if previous objects are missing
+		f.keepMissing(name, known, result) // If previous objects are missing, this starts the grace period, and makes mergeWith keep them.
 	}
 	known.parsed = result.mergeWith(known.parsed) // Invalid objects keep their last good versions.
 	f.saved.enqueue(path, result)                 // saves the valid objects for the next restart

@@ -78,8 +78,8 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	case *gatewayv1.GRPCRoute:
 		recoverHostnames(&apiObject.Spec.Hostnames, append(strays, textEntries))
 	}
-	// If the decoded object mentions fewer access filters than the original, the mistake has swallowed a filter. It is unknown which rule that
-	// filter belongs to, so all rules must fail closed.
+	// Count how often the name of an access filter occurs before and after decoding. If decoding has lost one, the author has written a filter
+	// that the draft lacks. It is unknown which rule that filter belongs to, so all rules must fail closed.
 	if countAccessFilters(decodedJSON) < max(countAccessFilters(text), countAccessFilters(d.json)) {
 		makeAllRulesFailClosed(apiObject)
 	}
@@ -97,9 +97,9 @@ func identifyingEntriesOf(text []byte) map[string]any {
 	return entries
 }
 
-// completeManifest decodes a document. If apiVersion, kind, name or namespace is missing, it takes the value from textEntries. It puts name
-// and namespace at the top level, from where the tolerant decoder later moves them into metadata. If the document already has metadata,
-// only a missing kind is filled in.
+// completeManifest decodes a document, and fills in missing entries from textEntries, which were found in its raw text. If the document has
+// metadata, only kind is filled in. Otherwise apiVersion, name and namespace are too. The last two are put at the top level, and
+// decodeWhatFits later moves them into metadata like any misplaced key.
 func completeManifest(documentJSON []byte, textEntries map[string]any) map[string]any {
 	var manifest map[string]any
 	if json.Unmarshal(documentJSON, &manifest) != nil || manifest == nil {
@@ -217,12 +217,12 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	if max(len(name), len(group)) > maxNameLength {
 		return snapshot.Kind{}, false
 	}
-	// The group of a CRD always has a dot. Any other group is taken for a built-in one, and so are these two groups of Kubernetes. A built-in
-	// group is plausible for every supported kind.
+	// A manifest with a built-in group is not another project's object, so it may be meant as any supported kind. The group of a CRD always
+	// has a dot, so a group without one, such as "extensions", counts as built-in. So do the two groups of Kubernetes named here.
 	mayBeCRD := grouped && strings.Contains(group, ".")
 	builtIn := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
 	for _, typos := range []int{0, 1, 2} { // Prefer the kind with the fewest typos.
-		// Once typos are allowed, any group of Kubernetes is close enough.
+		// Once typos are allowed, any other group of Kubernetes, such as "gateway.networking.k8s.io", is plausible too.
 		otherKubernetesGroup := typos > 0 && strings.HasSuffix(group, ".k8s.io")
 		for _, k := range snapshot.Kinds() {
 			if k.Foreign() { // a kind of another product

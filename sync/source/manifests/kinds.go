@@ -33,16 +33,18 @@ func newKind(k snapshot.Kind) *kind {
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	known, isKnownName := snapshot.KindNamed(name)
-	// Two API groups can have a kind of the same name. The second kind is then registered as NAME.GROUP, so prefer a match of that form. Skip
-	// "foreign" kinds here, which are the policies of other gateway products. They are also registered as NAME.GROUP, but foreignKind below
-	// accepts them in any API version.
+	// Two API groups can have a kind of the same name. The second one is registered as NAME.GROUP, such as "BlockAffinity.projectcalico.org",
+	// and takes precedence if the manifest has that group.
+	//
+	// Foreign kinds, the policies of other gateway products, are registered in that form too. Leave them to foreignKind below, which accepts
+	// them in any API version.
 	if qualified, found := snapshot.KindNamed(name + "." + group); found && !qualified.Foreign() {
 		known = qualified
 	}
 	isOlderVersion := group == known.Group && slices.Contains(known.OlderVersions, version)
 	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
 	if isKnownName && versionSupported {
-		known.List = known.ListAt(version) // known.List provides known.New and known.Trim. Choose those for this version's Go types.
+		known.List = known.ListAt(version) // The embedded List supplies the methods New and Trim, which depend on the version's Go types.
 		return newKind(known), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {
@@ -61,7 +63,7 @@ func kindOf(apiVersion, name string) (*kind, string) {
 func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	in := k.New()
 	decode := decodeStrict
-	// The Go types of these custom resources have only the fields that headgate uses, so unknown fields are no mistake.
+	// For custom resources outside the Gateway API, the Go types have only the fields that headgate uses. So unknown fields are no mistake.
 	if k.IsCustomResource && k.Group != snapshot.GatewayGroup {
 		decode = decodeLenient
 	}
@@ -343,7 +345,7 @@ func (c kindCount) fault() *snapshot.Fault {
 	}
 	var ignored, supported []string
 	for _, k := range snapshot.Kinds() {
-		if k.Name == k.BareName() { // Leave out the kinds whose names include a group.
+		if k.Name == k.BareName() { // Leave out the kinds that are registered as NAME.GROUP, such as the policies of other products.
 			supported = append(supported, k.Name)
 		}
 	}

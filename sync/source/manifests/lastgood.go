@@ -23,7 +23,8 @@ const lastGoodFolder = "manifests-last-good"
 // objects are restored from that copy. A nil *lastGood stores nothing.
 //
 // For example, shop.yaml has a Service and an Ingress, and an edit breaks the Ingress. The copy then holds the Service, the Ingress from
-// before the edit, and the broken Ingress, which is called a draft.
+// before the edit, and the broken Ingress. The copy is itself a manifest file. Parsing it yields the two valid objects, and a draft: a
+// best-effort reading of the broken Ingress, whose access control fails closed.
 type lastGood struct {
 	dir     string
 	log     *slog.Logger            // nil while the store is read-only, that is, until enableWrites is called
@@ -91,7 +92,8 @@ func (l *lastGood) restore(path, origin string) parsed {
 	return parsed{objects: result.objects, drafts: result.drafts}
 }
 
-// enqueue schedules a file's parse result for saving, unless the file has a syntax error.
+// enqueue schedules a file's parse result for saving. A file with a syntax error still serves its previous objects, so its copy stays as it
+// is.
 func (l *lastGood) enqueue(path string, result *parseResult) {
 	if l != nil && l.log != nil && !result.hasSyntaxError { // A store without a logger is read-only.
 		l.pending[path] = result
@@ -153,7 +155,8 @@ func (l *lastGood) write(name string, result *parseResult) error {
 // stillServed returns the last good versions that are served in place of the file's invalid objects. It takes their text from the previous
 // copy.
 func stillServed(result *parseResult, previousCopy []byte) []objectText {
-	// result.objects has all served objects, and result.texts only those that are valid in the file now.
+	// result.objects has all served objects, including last good versions. result.texts has only those that are valid in the file. If both
+	// have the same length, no last good version is served.
 	if len(result.texts) == len(result.objects) {
 		return nil
 	}

@@ -29,9 +29,9 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// If two files define the same object differently, only the first definition is served. The second definition may ask for access control,
-	// which must not be lost. So it becomes a draft, a reading that is never served but makes the protected paths fail closed. duplicate
-	// caches that draft, and is nil for all other objects.
+	// duplicate is nil unless this object repeats an earlier definition, with different content. Only the earlier definition is served, but
+	// this one may ask for access control, which must not be lost. So this object becomes a draft: it is never served, but the paths that it
+	// protects fail closed. duplicate caches that draft.
 	duplicate *draft
 }
 
@@ -51,7 +51,7 @@ type parseResult struct {
 	hasUnnamedObject   bool         // some object has no readable name
 	namesOfUnknownKind []string     // the names of objects whose kind or apiVersion is missing or wrong
 	texts              []objectText // the JSON of the valid objects
-	unserved           []*object    // the valid objects of a file with a syntax error
+	unserved           []*object    // the valid objects of a file with a syntax error; those that have changed become drafts
 	// defaultNamespace is used for objects without a namespace. "" means "default".
 	defaultNamespace string
 }
@@ -81,8 +81,8 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 
 func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
-// mergeWith combines the result with the file's previous result. Unchanged objects keep their pointers, and invalid objects keep their
-// last good versions.
+// mergeWith combines the result with the file's previous result, and returns what to serve. An invalid object keeps its last good version.
+// An unchanged object keeps its pointer, because snapshots are compared by pointer.
 func (r *parseResult) mergeWith(before parsed) parsed {
 	if r.hasSyntaxError {
 		for i := range r.faults {
@@ -122,8 +122,9 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 
 // noteLastGoodInFaults adds to the errors of an invalid object what happens with its last good version.
 func (r *parseResult) noteLastGoodInFaults(id objectID) {
-	role := roleOf(id.kind) // determines how an invalid object of this kind is treated
-	// An invalid ReferenceGrant (roleGrant) or EdgePolicy fails closed, so its last good version has no effect.
+	role := roleOf(id.kind) // says how objects of this kind fail closed while they are invalid
+	// An invalid ReferenceGrant (roleGrant) grants nothing, and an invalid EdgePolicy closes its routes. Their last good versions are
+	// therefore not served.
 	lastGoodIsServed := role != roleGrant && role != roleEdgePolicy
 	for i := range r.faults {
 		f := &r.faults[i]
@@ -134,8 +135,9 @@ func (r *parseResult) noteLastGoodInFaults(id objectID) {
 	}
 }
 
-// mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
-// ruled out. For example, if a document has lost its name, any object that is now missing from the file could be that document.
+// mayStillHave reports whether an object from the file's previous content may still be in the file, as an invalid document. If so, the
+// object does not count as deleted. For example, if a document has lost its name, any object that is missing from the file could be that
+// document.
 func (r *parseResult) mayStillHave(id objectID) bool {
 	return r.hasSyntaxError || r.hasUnnamedObject || slices.Contains(r.invalid, id) || slices.Contains(r.namesOfUnknownKind, id.key.Name)
 }

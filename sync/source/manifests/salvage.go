@@ -51,8 +51,8 @@ func (y *yamlReader) salvage(whole rawDocument) []document {
 	return list
 }
 
-// objectStart returns "apiVersion:", "kind:" or "{" if the line starts with that text, and otherwise "". Without indentation, each of these
-// occurs once per object, so a repetition indicates a second object.
+// objectStart returns "apiVersion:", "kind:" or "{" if the line starts with that text, and otherwise "". An object has at most one
+// unindented line with each of these starts, so a repeated start indicates a second object.
 func objectStart(line []byte) string {
 	for _, start := range []string{"apiVersion:", "kind:", "{"} {
 		if bytes.HasPrefix(line, []byte(start)) {
@@ -69,8 +69,9 @@ func splitConcatenatedObjects(whole rawDocument) []rawDocument {
 	linesBefore := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// A start that occurs again usually begins a new object, as in "apiVersion: ..., kind: ..., apiVersion: ...". The exception is "kind:
-			// ..., kind: ..." with no other start so far, which is more likely a duplicated line. A repeated "{" always begins a new JSON object.
+			// seen holds the starts of the current object. A repeated start begins a new object, such as the second "apiVersion:" after
+			// "apiVersion:" and "kind:". But if an object has only had "kind:", a second "kind:" is more likely a line that was pasted twice, and
+			// the same goes for "apiVersion:". A repeated "{" always begins a new JSON object.
 			beginsNewObject := seen[start] && (len(seen) > 1 || start == "{")
 			if beginsNewObject {
 				parts = append(parts, rawDocument{linesBefore: linesBefore})
@@ -98,8 +99,8 @@ func lenientJSON(root *yaml.Node) []byte {
 	return text
 }
 
-// makeJSONCompatible removes tags, comments, and keys that are null or not scalars. If a key is repeated, its mappings or lists are
-// merged; for other values the last one wins.
+// makeJSONCompatible removes tags, comments, and keys that are null or not scalars. If a key is repeated with two mappings or two lists, it
+// merges them. Any other repeated key stays in the tree twice, and the conversion to JSON takes its last value.
 func makeJSONCompatible(node *yaml.Node) {
 	if node.Style&yaml.TaggedStyle != 0 {
 		node.Tag = ""
@@ -119,7 +120,7 @@ func makeJSONCompatible(node *yaml.Node) {
 			}
 			first := values[key.Value]
 			repeatsCollection := first != nil && first.Kind == value.Kind && len(value.Content) > 0
-			// An alias may refer to a node with an anchor, so such a node must stay as it is.
+			// Do not merge a value that has an anchor (&name), because an alias elsewhere may refer to it.
 			if repeatsCollection && value.Anchor == "" && first.Anchor == "" {
 				first.Content = append(first.Content, value.Content...)
 			} else {
@@ -188,7 +189,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 		}
 	}
 	if best == nil {
-		// neighbour starts its search one line above its argument. So this is the error line itself, unless that line is blank.
+		// Find the nearest line with content at or above errorLine. neighbour skips the line that it is given, hence the +1.
 		lastLineWithContent := d.neighbour(errorLine+1, searchUp)
 		best = withLine(lastLineWithContent, "")
 		furthest = y.firstErrorLine(best)

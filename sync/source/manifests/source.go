@@ -143,8 +143,8 @@ type Health struct {
 	// service.
 	Reason string
 	// LastFault is when a scan last found something suspicious: a folder was unreadable, replaced or empty, or a file was emptied. FaultReason
-	// says which of these it was. Despite their names, the two fields are unrelated to the snapshot's Faults. They warn that objects which
-	// vanish soon afterwards may not have been deleted on purpose.
+	// says which of these it was. The loss guard reads both, because objects that vanish soon afterwards may not have been deleted on purpose.
+	// Despite their names, the two fields are unrelated to the snapshot's Faults.
 	LastFault   time.Time
 	FaultReason string
 	// Listed is when the last scan began.
@@ -349,8 +349,8 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			}
 		}
 	}
-	// Combine each draft with its object's last good version, so that the draft's access control fails closed. The result is nil for an object
-	// that only grants something, such as a ReferenceGrant. Such an object fails closed by being removed.
+	// Join each draft with the last good version of its object, so that the draft's access control fails closed. If join returns nil, the
+	// object is left out of the snapshot. That is how an invalid ReferenceGrant fails closed, for example: it grants nothing.
 	for id, d := range drafts {
 		lastGoodVersion := byKind[id.kind][id.key] // nil if there is none
 		if joined := d.join(lastGoodVersion); joined != nil {

@@ -18,7 +18,8 @@ import (
 // For example, an Ingress has "anotations" with an auth-url. The decoder reads that key as "annotations", which reveals that the
 // paths of the Ingress were meant to need a login.
 type tolerantDecoder struct {
-	// strays are the parts of the manifest that fit no field of the Go type.
+	// strays are the parts of the manifest that fit no field of the Go type. guessObject searches them for misplaced annotations, paths and
+	// hostnames.
 	strays []any
 }
 
@@ -50,8 +51,8 @@ func (d *tolerantDecoder) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Struct:
 		return d.fitStruct(value, t)
 	case t.Kind() == reflect.Map:
-		// The author may have written "key:value" or "- key=value", which YAML does not read as a mapping. Keep such a value as a stray, because
-		// asMap would lose its text.
+		// A map needs a YAML mapping, but the author may have written "key:value" or "- key=value", which YAML reads as strings. asMap below
+		// drops strings, so record the value as a stray first.
 		if _, isMapping := value.(map[string]any); !isMapping {
 			d.strays = append(d.strays, value)
 		}
@@ -77,8 +78,8 @@ func (d *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 	fields := jsonFields(t)
 	input := asMap(value)
 	out := map[string]any{}
-	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as that object's field "value" or "name". Set both
-	// keys. If the struct lacks one of them, the loop below handles it like any unknown key.
+	// The author may have written a string in place of a mapping: "path: /admin" for "path: {value: /admin}", or "parentRefs: [web]" for
+	// "parentRefs: [{name: web}]". Try the string as both fields. If the struct lacks one of them, the loop below treats it as an unknown key.
 	if text, isText := value.(string); isText {
 		input = map[string]any{"value": text, "name": text}
 	}
@@ -138,7 +139,7 @@ func closestField(key string, fields map[string]reflect.Type, input map[string]a
 		minKeyLength         = 3
 		maxKeyLength         = 40
 		minPartialLength     = 4
-		partialMatchDistance = 3
+		partialMatchDistance = 3 // ranks a partial match behind a key with two typos
 		noMatchDistance      = partialMatchDistance + 1
 	)
 	key = strings.ToLower(key)

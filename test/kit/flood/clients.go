@@ -101,14 +101,14 @@ func (s Session) send(ctx context.Context, method, application string, body io.R
 	return err
 }
 
-// Get sends a request over a new connection, which is the hardest case for a full proxy.
+// Get sends a request over a new connection. That is the hardest case for a proxy that is running out of connections.
 func (c Client) Get(ctx context.Context, application string) error {
 	session := c.NewSession()
 	defer session.Close()
 	return session.Get(ctx, application)
 }
 
-// WebSockets are open connections to the healthy application.
+// WebSockets are open connections to the test application Healthy, at the host "healthy.test".
 type WebSockets []net.Conn
 
 // OpenWebSockets opens count WebSockets, one after the other. After an error, it also returns the WebSockets opened so far.

@@ -132,8 +132,7 @@ func (c *console) hasUnreportedChange() bool {
 
 // execute runs one command, such as ["cable", "edge2"].
 func (c *console) execute(ctx context.Context, words []string) error {
-	// Most commands apply to one host, which by default is the owner of the VIP. "repair" and "link" apply to hosts, which by default is all
-	// of them.
+	// If the user names no host, "repair" and "link" apply to all hosts, and the other commands to the host that has the VIP.
 	host, hosts := c.findEdge(c.client.observed().servedBy), c.edges[:]
 	if name := strings.Join(words[1:], " "); name != "" {
 		if host = c.findEdge(name); host == nil {

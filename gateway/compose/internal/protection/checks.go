@@ -9,15 +9,19 @@ import (
 )
 
 // A check is a piece of access control. The checks of a route are summarized in a string, model.Route.Checks. It has one entry for each
-// policy with a check, and each such entry ends with ";". A last entry, a hash without ";", stands for the object's own annotations or
-// filters:
+// policy with a check, and each such entry ends with ";". The last entry is a hash that stands for the object's own annotations or filters.
+// It has no ";", unless the object is an Ingress that adds only deny-lists. A typical string is:
 //
 //	infra/blocklist for most;shop/login;shop/1f3a…
 //
-// The suffix of an entry gives its strength, by saying for whom the route stays open. " for all" marks rate limits (claim.Limits), and
-// " for most" marks deny-lists (claim.Bans). An entry without a suffix admits only selected clients, as a login does (claim.Selects).
-// The strengths are ordered: Unchecked < Limits < Bans < Selects. So the example has a deny-list from the policy infra/blocklist, a login
-// from the policy shop/login, and the object's own checks.
+// The suffix of an entry gives its strength, by saying for whom the route stays open. From the weakest to the strongest:
+//
+//   - " for all" marks rate limits (claim.Limits).
+//   - " for most" marks deny-lists (claim.Bans).
+//   - An entry without a suffix admits only selected clients, as a login does (claim.Selects).
+//
+// So the example has a deny-list from the policy infra/blocklist, a login from the policy shop/login, and the object's own checks. A route
+// without any entry has the strength claim.Unchecked, which is the weakest of all.
 //
 // Equal strings mean equal checks. The strings never leave the daemon.
 const (
@@ -71,14 +75,15 @@ func Satisfies(checks, wanted string) bool {
 	if checks == wanted {
 		return true
 	}
-	// If wanted ends with an entry for an object's own checks, as "shop/login;shop/1f3a…" does, only an equal string satisfies it. If wanted
-	// has only policies, it ends with the separator, and it is enough that checks includes each of them.
+	// If wanted ends with a bare hash of an object's own checks, as "shop/login;shop/1f3a…" does, only an equal string satisfies it. If
+	// wanted ends with the separator, as "shop/login;" does, it is enough that checks includes each of its entries.
 	return strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
 }
 
 // Baseline is the access control that the gateway's configuration gives to every route.
 type Baseline struct {
-	// Checks identifies the default source ranges, the global authentication and the global snippets. It is the end of a route's checks.
+	// Checks is a hash of the default source ranges, the global authentication and the global snippets. If an object adds no checks of its
+	// own, this hash is the last entry of its routes' checks.
 	Checks string
 	// Policies are the policies that the configuration applies to routes by default.
 	Policies []edgepolicy.Default

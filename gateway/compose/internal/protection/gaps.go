@@ -22,11 +22,16 @@ import (
 //
 // A gap is closed by giving the served route a model.Closing, which is a match for the requests that the route must reject.
 //
-// A Rule embeds a route, and adds two comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every
-// request that b matches.
+// A Rule is a route with two added comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every request
+// that b matches. Two special kinds of routes occur:
+//
+//   - A rule that splits its traffic between backends has one route for each backend, called a variant. Its variants follow each
+//     other, and have the same match. Variant.ContinuesRule is true for all but the first.
+//   - A placeholder (Match.Vague) stands in for a rule whose match is invalid. It rejects the requests that the rule may have meant.
 
-// These constants limit the work for one host. A route that exceeds them rejects all its requests. That happens only to withdrawn routes,
-// and to routes that hide a protected rule of their own namespace. So no tenant can cause it for a valid route of another tenant.
+// These constants limit the work for one host. If a limit is exceeded, the routes that may have a gap reject all their requests. These are
+// only withdrawn routes, and routes that may hide a protected rule of their own namespace. So no tenant can close a valid route of another
+// tenant in this way.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
@@ -40,13 +45,14 @@ const anyNamespace = ""
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// EarlierRules lists the rules that would get a request before any of Rules does.
+	// EarlierRules would get a request before any of Rules does. For example, if Rules have lost their hostname to another host, and FindGaps
+	// examines a wider host such as *.example.com, these are the winner's rules.
 	EarlierRules []Rule
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
 	Why  hidingReason
-	// SameMatch is set if the rules have lost only to a rule with an identical match.
+	// SameMatch is set if the rules have lost to a rule with an identical match, such as two Ingresses that both claim /admin.
 	SameMatch bool
 	// regexLength is set for ByInvalidRegex. It is the length that the regular expression would probably have without its mistake.
 	regexLength int
@@ -142,8 +148,7 @@ func (c *gapFinder) compare(hidden *Hidden) {
 	for i := range hidden.Rules {
 		protected := &hidden.Rules[i]
 		hasNoChecks := protected.Checks == ""
-		// A rule that splits its traffic between backends appears several times in a row, once for each backend ("variant"). Compare only the
-		// first variant.
+		// All variants of a rule have the same match, so compare only the first.
 		isFurtherVariant := protected.Variant.ContinuesRule()
 		if hasNoChecks || protected.Withdrawn || isFurtherVariant {
 			continue
@@ -178,8 +183,8 @@ func (c *gapFinder) compare(hidden *Hidden) {
 
 // beatsLaterRules reports whether a rule gets all the requests that both it and a later rule of its list match. That is the norm, with two
 // exceptions:
-//   - A placeholder, which stands in for a rule with an invalid match, never wins against another namespace.
-//   - Some regexes win only for the paths below their literal prefix (Under).
+//   - A placeholder never wins against a rule of another namespace.
+//   - A regex with the field Under wins only for the paths that begin with that text, such as "/shop/" for /shop/[0-9]+.
 func beatsLaterRules(r *Rule) bool {
 	isPlaceholder := r.Match.Vague
 	winsOnlyBelowPrefix := r.Match.Path.Under != ""
@@ -188,20 +193,20 @@ func beatsLaterRules(r *Rule) bool {
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
 func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
-	// takesAll reports whether a valid rule matches every request of the protected rule. Vague marks a placeholder.
+	// takesAll reports whether r matches every request of the protected rule. Withdrawn routes and placeholders do not count.
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
 		for k := range served {
 			r := &served[k]
-			// With ByWithdrawn, both rules are on the same host, so their positions (Index) can be compared. A withdrawn route that comes after the
-			// protected rule cannot hide it.
+			// With ByWithdrawn, the protected rule is served too, and Index gives the matching order of both rules. If the withdrawn route r comes
+			// later, the protected rule gets its requests first, and so is not hidden by r.
 			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && beatsLaterRules(protected)
 			if comesTooLate || !r.overlaps(protected) {
 				continue
 			}
-			// If an earlier rule would take all its requests anyway, the protected rule protects nothing. That test is costly, so it is
-			// postponed until the first overlap.
+			// The protected rule may not be entitled to any request, because a rule before it matches them all. Then it has no gaps. That test is
+			// costly, so it is postponed until the first overlap.
 			if isFirstOverlap {
 				isFirstOverlap = false
 				c.comparisons += len(hidden.EarlierRules) + i
@@ -212,7 +217,7 @@ func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden
 			if !yield(r) {
 				return
 			}
-			// Stop at the first rule that certainly takes all remaining requests, but only after yielding each of its variants.
+			// If r takes every request of the protected rule, none reaches a later route, so stop. But first yield the other variants of r.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.ContinuesRule()
 			if lastVariant && beatsLaterRules(r) && r.covers(protected) {
 				return
@@ -230,8 +235,9 @@ const (
 	gapToClose             // The route must reject the requests.
 )
 
-// classifyGap decides whether the served route lacks a check of the protected rule, and whether it must reject those requests.
-// A route of a valid object is closed only for a rule of its own namespace, so that no tenant can block the routes of another.
+// classifyGap decides whether the served route lacks a check of the protected rule, and whether it must reject those requests. A route that
+// wins only through a last good version can be closed for a rule of any namespace. Any other route is closed only for a rule of its own
+// namespace, so that no tenant can block the routes of another.
 func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
 	if len(served.Backends) == 0 { // No request reaches a backend through this route.
 		return noGap
@@ -287,7 +293,7 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 	if served.narrowerThan(protected) { // The route would get these requests even without the conflict.
 		return noGap
 	}
-	if hidden.SameMatch && !served.match.Equal(protected.match) { // The rule has lost to another route, not to this one.
+	if hidden.SameMatch && !served.match.Equal(protected.match) { // The winner has the protected rule's match, so served is not the winner.
 		return noGap
 	}
 	if hidden.Why == ByRightfulWinner || served.Source.Namespace != protected.Source.Namespace {
@@ -302,8 +308,10 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 }
 
 // portsToClose returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means all
-// ports. But if r has won a conflict and verifies client certificates, the result has only the ports on which r accepts a client without a
-// certificate.
+// ports.
+//
+// The exception is a valid rule that has won a conflict and verifies client certificates. It may keep the requests of verified clients, so
+// it is closed only on the ports where a client needs no certificate. There may be no such port.
 func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
 	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
@@ -374,7 +382,9 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 // recordSkipped records a protected rule that is not compared because maxComparisons is exceeded. For each namespace, it keeps the skipped
 // rule with the strongest checks.
 func (c *gapFinder) recordSkipped(protected *Rule, why hidingReason) {
-	c.skipped[anyNamespace] = protected // A rule of any namespace can close a withdrawn route.
+	c.skipped[anyNamespace] = protected // closeForSkipped closes withdrawn routes for a skipped rule of any namespace.
+	// In three cases, the rule is not recorded for its namespace, and so closes no valid route: only withdrawn routes hide it, it has lost to
+	// a rightful winner, or it has no checks of its own.
 	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
 	if closesOnlyWithdrawnRoutes {
 		return
@@ -392,7 +402,7 @@ func (c *gapFinder) closeForSkipped() {
 		if r.Withdrawn {
 			protected = c.skipped[anyNamespace]
 		}
-		// A route is at risk if it reaches a backend, and is withdrawn or weaker than the skipped rule.
+		// There is no gap if no rule was skipped, or if the route reaches no backend.
 		if protected == nil || len(r.Backends) == 0 {
 			continue
 		}

@@ -13,7 +13,8 @@ import (
 type Rule struct {
 	*model.Route
 	Index int // the position among the routes of its host
-	// match is the normalized match. A Gateway API regex is converted to the form that Ingress regexes have.
+	// match is a copy of the route's Match, normalized so that two matches of the same requests are equal. For example, a Gateway API regex is
+	// converted to the form that Ingress regexes have.
 	match model.Match
 	// literalPrefix is the text that all matching paths start with, in lower case. For a Prefix match, it has no trailing slash.
 	literalPrefix string
@@ -26,7 +27,7 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
 		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
-		// Clear the two fields that affect only which rule wins, so that matches of the same requests compare as equal.
+		// Vague and Under only decide which of several matching rules wins. They do not change which requests match, so clear them.
 		rule.match.Vague = false
 		rule.match.Path.Under = ""
 		switch path := &rule.match.Path; path.Type {
@@ -38,7 +39,8 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 			}
 			var literalBytes int
 			rule.literalPrefix, literalBytes = model.LiteralStart(path.Value) // `/API/v\d+` gives "/api/v", which takes 6 bytes of the pattern
-			// The regex is literal if it consists only of its literal prefix, and does not turn on case-sensitive matching.
+			// The regex is literal if it has no operators, such as /api, so that the literal prefix takes up the whole pattern. It must also be
+			// case-insensitive, because literalPrefix is in lower case.
 			rule.literal = literalBytes == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
 		case model.PathExact, model.PathBeginning: // Their value already is the literal prefix.
 		}
@@ -73,7 +75,7 @@ func (r *Rule) covers(other *Rule) bool {
 	otherPath := other.match.Path
 	otherIsPlainPath := other.hasType(model.PathPrefix) || other.hasType(model.PathExact)
 	switch {
-	case r.match.When != nil && !r.match.When.Equal(other.match.When): // r has other conditions, such as headers.
+	case r.match.When != nil && !r.match.When.Equal(other.match.When): // r has conditions, such as headers, that differ from those of other.
 		return false
 	case ownPath == otherPath:
 		return true
@@ -97,7 +99,7 @@ func (r *Rule) narrowerThan(protected *Rule) bool {
 		}
 		return len(strings.TrimRight(rule.literalPrefix, "/"))
 	}
-	// If the protected rule has a regex that is more than plain text, its specificity is unknown. Then r counts as narrower only if it is an
+	// The specificity of a real regex, such as /api/v\d+, is unknown. Against such a protected rule, r counts as narrower only if it is an
 	// Exact path or the path of an ACME challenge.
 	if protected.hasType(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
 		return r.hasType(model.PathExact) || strings.HasPrefix(r.literalPrefix, urlmatch.ACMEChallenges)
