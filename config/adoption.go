@@ -23,8 +23,11 @@ type Gateway struct {
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
-// Replaced names an access rule of another gateway product, such as a Traefik Middleware, that a headgate policy replaces. Exactly one
-// of Object and Annotation is set. Fingerprint is a hash of the rule, with which headgate notices if somebody changes it later.
+// Replaced names an access rule of another gateway product, such as a Traefik Middleware, that a headgate policy replaces. Exactly one of
+// Object and Annotation is set.
+//
+// Fingerprint is a hash of the rule as the administrator has confirmed it. If somebody changes the rule later, for example by narrowing its
+// allow-list, the policy may admit too many clients. The fingerprint then differs, and the routes fail closed.
 type Replaced struct {
 	Object      string `mapstructure:"object" yaml:"object,omitempty" json:"Object"`
 	Annotation  string `mapstructure:"annotation" yaml:"annotation,omitempty" json:"Annotation"`
@@ -36,12 +39,15 @@ func (c Config) Adopting() bool {
 	return len(c.IngressClasses) > 0 || c.ReadsForeignFilters()
 }
 
-// ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other products to compute their fingerprints.
+// ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other gateway products. It does so to compute
+// their fingerprints, and thereby to notice when they change.
 func (c Config) ReadsForeignFilters() bool {
 	// A DefaultPolicy is an entry of a policies list in headgate.yaml. It attaches a headgate policy to routes without editing them.
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
+	// A class in shadow mode is still served by its previous controller too.
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	// With FollowOldGateway, migrated routes fail closed if their access rules in the old gateway change in a way that headgate cannot follow.
+	// With followOldGateway, headgate keeps watching the product that it was migrated from. Migrated routes fail closed if somebody changes
+	// their access rules there in a way that headgate cannot follow.
 	if c.FollowOldGateway || len(c.Gateways) > 0 {
 		return true
 	}
@@ -83,9 +89,9 @@ func (v *checker) validateGateways(c *Config) {
 					address)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
-			case c.isOwnAddress(address): // valid
-			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
-			// status, which headgate does not write in shadow mode.
+			case c.isOwnAddress(address): // a VIP or the address of a listener is valid
+			// Any other address must come from a load balancer pool, so it is an error if there is no pool. In shadow mode, even a pool does not
+			// help. An address from a pool is only served once it is in the Gateway's status, and in that mode headgate writes no status.
 			case g.Shadow || !c.LoadBalancer.Enabled():
 				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
@@ -102,7 +108,8 @@ func (c Config) Publishes(a netip.Addr) bool {
 	})
 }
 
-// ExposesIngresses reports whether an address of the Gateway also serves the Ingresses, although they are not published there.
+// ExposesIngresses reports whether clients can also reach the Ingresses at an address of the Gateway, although the status of the Ingresses
+// does not list that address.
 func (c Config) ExposesIngresses(g Gateway) bool {
 	return !g.Exclusive && slices.ContainsFunc(g.Addresses, func(a netip.Addr) bool { return c.isOwnAddress(a) && !c.Publishes(a) })
 }
@@ -159,11 +166,13 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 	}
 }
 
-// validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
-// look deleted, so the replacement would stay in force however the object changes.
+// validateReplacedObject checks the field object of a replaces entry. It rejects an object that headgate cannot read, unless the
+// fingerprint check is turned off. Such an object would always look deleted, and the routes of a deleted object are served with the
+// replacing policy. So a change of the object would never make them fail closed.
 func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
-	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
+	// All objects have a namespace, except for Kong's cluster-wide plugins and for names with "@", such as auth@file, which come from a
+	// Traefik provider.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
 	hasNamespace := object.Namespace != ""
 	isWatched := len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, object.Namespace) // an empty list means all namespaces

@@ -65,7 +65,8 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	current := rl.env.active.Load()
 	// Compare with the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
 	for _, key := range current.configMap.fileConfig.Changes(next) {
-		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
+		// A new kubeconfig normally needs a restart. With a list of clusters, a reload is enough: loadNext has checked that the kubeconfig names
+		// the current home, the cluster that defines the routes.
 		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
 			key.Change = config.ByReload
 		}
@@ -104,6 +105,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
+	// next has only the settings of headgate.yaml. before and active are the old and the new effective configuration.
 	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
 		return configAfterReload(file, next) // takes from next only the keys that a reload can change
 	})
@@ -113,7 +115,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	case err != nil:
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
-		// Mark the file as invalid only if it can be the cause: the reload was not cancelled, and the file has changes.
+		// Mark headgate.yaml as invalid only if it can be the cause. It cannot if the reload was cancelled, or if none of its keys has changed,
+		// for example because only a file with custom nginx directives was edited.
 		changedKeys := rl.env.active.Load().configMap.fileConfig.Changes(next)
 		if ctx.Err() == nil && len(changedKeys) > 0 {
 			rl.recordValidation(err)
@@ -121,7 +124,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		return admin.Reconfiguration{}, err
 	}
 	rl.applyToOtherParts(active)
-	rl.saveAcceptedConfig(next)
+	rl.saveAcceptedConfig(next) // the fallback for a later start with an invalid file
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashBGPPasswordFiles(next))
@@ -138,14 +141,15 @@ func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *active
 		// The process has had nothing to serve, so the first address pool simply makes it reinitialize itself, without a restart.
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
+	// reloadBGP tells the VIP process to reread its BGP settings, and reports whether the process has kept the old ones.
 	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
 	if bgpNeedsRestart && hadVIPs {
 		markBGPKeysForRestart(report)
 	}
 }
 
-// reconfigureLoop applies change to the current settings, and passes the result to the reconcile loop. It returns the old and the new
-// configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
+// reconfigureLoop applies change to the current settings from headgate.yaml, and passes the result to the reconcile loop. It returns the
+// old and the new effective configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
 func (rl *reloader) reconfigureLoop(
 	ctx context.Context, includeFiles includedFiles, change func(file config.Config) config.Config,
 ) (before, active *activeConfig, err error) {
@@ -162,7 +166,8 @@ func (rl *reloader) reconfigureLoop(
 		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		// During Reconfigure, the loop may have read the ConfigMap again, and stored a version that is newer than active. Keep that one.
+		// Store active only if env.active still holds before. Reconfigure also runs a pass of the loop. That pass may have read the ConfigMap
+		// again, and stored a configuration that is newer than active, which must not be overwritten.
 		rl.env.active.CompareAndSwap(before, active)
 	}
 	return before, active, err
@@ -174,6 +179,7 @@ func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 	rl.translator.geoip.Run(ctx, func() {
 		rl.reloading.Lock()
 		defer rl.reloading.Unlock()
+		// The settings stay the same. Reconfiguring derives the build options again, and they depend on whether the database is available.
 		unchanged := func(file config.Config) config.Config { return file }
 		_, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged)
 		if err != nil && ctx.Err() == nil {

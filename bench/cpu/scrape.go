@@ -18,14 +18,17 @@ import (
 const scrapedHosts = 3000
 
 // scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape with that in headgate 0.4, and checks
-// that both versions report the same series. The target (budget) is a quarter of the old release's time.
+// that both versions report the same series. opts.release is the binary of 0.4, which the code calls "release" or "theirs".
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
+	// The target (budget) for both comparisons below is a quarter of the old release's CPU time. The keys are those of the ratios.
 	results.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
 		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
 	}
 	return errors.Join(
+		// Compare once with the default metrics, and once with the additional metrics of ingress-nginx. addComparison records both CPU times and
+		// their ratio. The key of the ratio joins its first and third argument, as in cpu_release.
 		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
 			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
 		}),
@@ -63,7 +66,7 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 			if err := errors.Join(theirErr, ourErr); err != nil {
 				return err
 			}
-			if round > 0 { // the first round warms up
+			if round > 0 { // Round 0 is not recorded. It warms up, and checks that both versions report the same series.
 				record(ourCPU, theirCPU)
 			} else if err := checkSameSeries(parseSeries(ourText), parseSeries(theirText)); err != nil {
 				return err
@@ -73,8 +76,9 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 	})
 }
 
+// timedScrape scrapes a headgate once. It returns the metrics, and the CPU time that the daemon and nginx have used meanwhile.
 func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Duration, err error) {
-	pids, err := target.processes.processes(ctx)
+	pids, err := target.processes.processes(ctx) // the daemon, nginx's master and its workers
 	if err != nil {
 		return nil, 0, err
 	}

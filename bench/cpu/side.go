@@ -24,15 +24,17 @@ type side struct {
 	underCallgrind bool
 	// sent counts the requests, to give each a unique serial number.
 	sent      *atomic.Int64
-	processes worker
+	processes worker // set once the proxy has been started
 }
 
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
 type proxyStarter func(context.Context, side) (worker, error)
 
-// worker describes the processes of a running proxy that handle requests.
+// worker describes a running proxy. Despite its name, it covers all of the proxy's processes. The name comes from the processes whose CPU
+// time is measured: nginx's workers, or the only process of a proxy such as HAProxy.
 type worker struct {
-	// pids returns their process IDs. It is called before and after each load, because a replaced worker invalidates the sample.
+	// pids returns the IDs of the measured processes. It is called before and after each load, because a replaced process invalidates the
+	// sample.
 	pids func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
@@ -44,7 +46,7 @@ type worker struct {
 	gateway *edge.Gateway
 }
 
-// processes lists the workers, and the master and the daemon if the proxy has them.
+// processes is like pids, but adds nginx's master and headgate's daemon if the proxy has them.
 func (w worker) processes(ctx context.Context) ([]int, error) {
 	pids, err := w.pids(ctx)
 	if w.masterPID != 0 {
@@ -78,7 +80,7 @@ func (s side) startProcess(ctx context.Context, argv ...string) (*stage.Process,
 	if s.underCallgrind {
 		priority, argv = stage.NormalPriority, append(s.callgrindCommand(), argv...)
 	}
-	var noDetachedPIDs func() []int
+	var noDetachedPIDs func() []int // nil, because the server has no detached children for the stage to kill later
 	p, err := s.stage.StartWithPriority(ctx, priority, s.name, noDetachedPIDs, argv...)
 	if err != nil {
 		return nil, err
@@ -105,6 +107,6 @@ func (s side) workersAmong(children []int, err error) ([]int, error) {
 	return workers, nil
 }
 
-// connections returns how many connections the clients keep open. An nginx worker only yields to another worker after accepting 16
-// connections, so 16 per worker are needed to load them all.
+// connections returns how many connections the clients keep open. One nginx worker accepts 16 connections in a row before it lets another
+// worker accept any. So it takes 16 connections for each worker to put load on all workers.
 func (s side) connections() int { return max(s.opts.connections, 16*s.site.workers) }

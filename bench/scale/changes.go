@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// These are the rate and the duration of the endpoint changes in churn.
+	// These are the rate and the duration of the endpoint changes that the method churn makes.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
-	// endpointChangesFactor is the number of measured endpoint changes per measured Ingress change. One garbage collection costs as much
-	// as a hundred endpoint changes, so a fair average must span several collections.
+	// endpointChangesFactor says how many more endpoint changes than Ingress changes are measured. Endpoint changes are so cheap that one
+	// garbage collection costs as much as a hundred of them. So a fair average needs enough changes to span several collections.
 	endpointChangesFactor = 30
 )
 
-// measureIngressChanges measures the daemon's CPU time per changed Ingress.
+// measureIngressChanges measures the daemon's CPU time per changed Ingress. In this file, site is the benchmark's Kubernetes API server.
 func measureIngressChanges(
 	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
 ) (err error) {
@@ -50,8 +50,9 @@ func measureEndpointChanges(
 	return err
 }
 
-// cpuPerChange makes changes one at a time, and returns the daemon's average CPU time per change. pause must exceed the daemon's
-// batching window. On a busy machine, two changes may still be batched, so the time is divided by the number of pushes to nginx.
+// cpuPerChange calls change for each number from 0 to changes-1, and returns the daemon's average CPU time per change. It waits for pause
+// after each call. pause must be longer than the time for which the daemon collects changes into one batch. On a busy machine, two changes
+// may still be batched, so the CPU time is divided by the number of pushes to nginx.
 func cpuPerChange(
 	ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error,
 ) (time.Duration, error) {
@@ -79,7 +80,9 @@ func cpuPerChange(
 		return 0, err
 	}
 	var pushes uint64
-	// checkSettled passes once all routes are served, and there was at least one push for every two changes.
+	// The daemon may still be working on the changes. So poll its status until all routes are served, and it has made at least one push for
+	// every two changes. Usually the first poll passes, and cpuAfter stays as it is. Each poll that fails reads cpuAfter again, and stores any
+	// error of that reading in err. checkSettled also sets pushes, for the division below.
 	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - statusBefore.Pushes
 		checkRouteCount := servesRoutes(results.routes)
@@ -87,7 +90,7 @@ func cpuPerChange(
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
-		if pending != nil { // The daemon is still working, so read its CPU time again.
+		if pending != nil {
 			cpuAfter, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending
@@ -107,7 +110,7 @@ func changeIngressPath(ctx context.Context, site *growingCluster, i int) error {
 	}
 	paths := ingress.Spec.Rules[0].HTTP.Paths
 	changed := &paths[len(paths)-1]
-	changed.Path = "/" + time.Now().Format("150405.000000")
+	changed.Path = "/" + time.Now().Format("150405.000000") // the time of day, to the microsecond
 	prefix := networkingv1.PathTypePrefix
 	changed.PathType = &prefix
 	if _, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{}); err != nil {
@@ -125,7 +128,7 @@ func (c *growingCluster) churn(ctx context.Context) error {
 	defer tick.Stop()
 	end := time.Now().Add(churnTime)
 	for time.Now().Before(end) && ctx.Err() == nil {
-		c.generation++
+		c.generation++ // endpointsOf replaces one address of a Service for each generation.
 		service := c.generation % c.serviceCount()
 		generation := c.generation // a copy for the goroutine
 		g.Go(func() error { return c.SetEndpoints(ctx, serviceName(service), endpointsOf(service, generation)...) })

@@ -33,7 +33,8 @@ var (
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	m.ca.accountMu.Lock()
 	defer m.ca.accountMu.Unlock()
-	// Load the account key, or create one. A missing record is returned as an empty record.
+	// Load the account key, or create one. The record keeps it in Issued.Key, where the record of a host name keeps its certificate's key. A
+	// missing record is returned as an empty record.
 	record := m.store.Get(accountPrefix + m.cfg.Directory())
 	if record.Issued.Key == nil {
 		// The error is ignored, because only the replication can fail here, and other hosts fetch missed records later.
@@ -69,12 +70,13 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	return account, err
 }
 
-// nextAccount returns the stored form of an account key. If hosts have different keys, the key with the highest number wins. The
-// number of a first key decreases over time, so the oldest account wins if a new host creates a key before it has synced with the
-// others. A deliberate replacement gets the next higher number.
+// nextAccount returns the stored form of a new account key, with a Number. If hosts have different keys in their copies of the record, the
+// key with the highest Number wins.
 func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
+	// A new host may create a key before it has synced with the others. The group's existing key must win then. So the later a first key is
+	// created, the lower its number is.
 	number := math.MaxInt64 - m.ca.now().Unix()
-	if current.Issued.Key != nil {
+	if current.Issued.Key != nil { // a deliberate replacement must win over the current key
 		number = current.Issued.Number + 1
 	}
 	return replica.Issued{Number: number, By: m.cfg.Host, CA: m.cfg.Directory(), Key: key}
@@ -100,13 +102,16 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 	return account, nil
 }
 
-// recheckAccount drops the cached account if it may have caused a failed order, and returns the error to report. It does so for most
-// errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
+// recheckAccount is called after a failed request to the CA, and returns the error to report. If the account may be the cause, it drops the
+// cached account, so that the next request looks it up again.
+//
+// Most errors from the CA put the account under suspicion, because CAs report a lost account in different ways. Caddy 2.6, for example,
+// responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
-	kind := failed.kind()
+	kind := failed.kind() // the ACME problem type; "" if the error is not a response of the CA
 	isLocalError := kind == ""
 	hasOtherCause := isLocalError || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure()
-	// After an account failure, the lookup itself has failed, so there is nothing to check again.
+	// isAccountFailure means that looking up or registering the account has just failed, so checking again would tell nothing new.
 	if hasOtherCause || failed.isAccountFailure() {
 		return failed.err
 	}

@@ -34,10 +34,12 @@ type request struct {
 	Put json.RawMessage `json:"put,omitempty"`
 }
 
+// groupResponse is the response to a request. Only the fields that the request asks for are set.
 type groupResponse struct {
 	// RecordsDigest is a hash of all records.
 	RecordsDigest string `json:"records,omitempty"`
-	// WantsDigest is a hash of the CA's URL and of the domain names that need a certificate. It is "" while the host cannot order.
+	// WantsDigest is a hash of the CA's URL and of the domain names that need a certificate. Hosts compare it to choose the leader. It is ""
+	// while the host cannot order.
 	WantsDigest string `json:"wants,omitempty"`
 	// List has pairs of record name and digest. It is empty after the last page.
 	List   [][2]string     `json:"list,omitempty"`
@@ -68,7 +70,8 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			return groupResponse{Error: err.Error()}
 		}
 		resp.Record = m.store.Merge(theirs).Encode()
-		// Hand a challenge to the proxy before responding, because the sender lets the CA validate right afterwards.
+		// Hand a challenge to the proxy before responding, because the sender asks the CA to validate the challenge as soon as it has our
+		// response.
 		if theirs.State.Challenge != (replica.Challenge{}) {
 			if err := m.challenges.syncTokens(ctx); err != nil {
 				resp.Error = err.Error()
@@ -85,7 +88,7 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 				bytesLeft -= len(r.Name) + len(r.Digest()) + len(`["",""],`)
 			}
 		}
-	default:
+	default: // an empty request
 		resp.RecordsDigest = digestOf(m.store)
 		resp.WantsDigest = m.wantsDigest()
 	}
@@ -109,8 +112,9 @@ func (m *Manager) wantsDigest() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
-		// This host has not read the Kubernetes objects yet, so it would not notice a new name. It must not stay the leader of members that
-		// would. The extra text makes its digest differ from theirs, even while the names are the same.
+		// This host has not read the Kubernetes objects yet. It only renews its existing certificates and would miss a new name, so it would be a
+		// bad leader. The extra text makes its digest differ from that of every member that has read the objects. Those members then stop
+		// deferring to this host after memberGracePeriod.
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
@@ -129,8 +133,8 @@ func (m *Manager) whyCannotOrder() error {
 	if m.hasBuildResult { // the Kubernetes objects have been read, so the wanted names are known
 		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
 	}
-	// Without those objects, m.wanted lists the certificates that the proxy still serves. Their records are on disk, so renewing them
-	// needs only the CA.
+	// Until the Kubernetes objects have been read, m.wanted lists the certificates that the proxy still serves. Their records are on disk, so
+	// renewing them needs only the CA.
 	if len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod {
 		return m.ca.availabilityError()
 	}
@@ -154,7 +158,8 @@ func (m *Manager) checkRecordsLoaded() error {
 // errStarting is a normal, temporary state, so the status does not show it as a fault.
 var errStarting = errors.New("it is starting")
 
-// memberGracePeriod is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
+// memberGracePeriod is how long a host defers to a member whose WantsDigest differs from its own, for example because that member is still
+// starting. After that time, the host orders by itself.
 const memberGracePeriod = time.Minute
 
 // memberTimeout is how long a member may fail to respond before its work is taken over. It covers short overloads and restarts.
@@ -168,7 +173,7 @@ type groupView struct {
 
 	// Only the scheduler updates the fields below.
 	startedAt time.Time
-	members   map[string]*member
+	members   map[string]*member // the other hosts, by name
 }
 
 type member struct {
@@ -233,7 +238,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
-	// Assume that no member responds. pollMember corrects both fields for each member that does.
+	// Start with the values for a member that does not respond to this poll. pollMember overwrites both fields if the member responds.
 	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.wantsSameCertificates = false
@@ -243,7 +248,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
-		g.members[result.Host] = result.Response // a host that did not respond is still a member
+		g.members[result.Host] = result.Response // Response is the m from above, which is returned even if the poll has failed
 	}
 	return err
 }
@@ -255,7 +260,8 @@ func (g *groupView) pollMember(ctx context.Context, host string, m *member, want
 		return err
 	}
 	ownDigest := digestOf(g.store)
-	// The records can still differ after a pull, namely if ours are newer. So do not pull again for the same pair of digests.
+	// A pull only fetches. If this host has the newer records, the digests still differ afterwards, and every poll would pull again in vain.
+	// So remember both digests, and pull again only after one of them has changed.
 	bothDigests := response.RecordsDigest + ownDigest
 	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
@@ -314,8 +320,8 @@ func (g *groupView) hasJoined() bool {
 	return g.Group == nil || time.Since(g.startedAt) > joinTimeout
 }
 
-// isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
-// wanted other certificates for longer than memberGracePeriod.
+// isLeader reports whether this host should order. The leader is the reachable host whose name sorts first. A member is passed over if its
+// WantsDigest has differed from ours for longer than memberGracePeriod, because it would not order what this host needs.
 func (g *groupView) isLeader() bool {
 	for host, m := range g.members {
 		if host < g.host && m.reachable && time.Since(m.lastWantedSame) < memberGracePeriod {
@@ -340,16 +346,18 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting reports whether this host may replace a certificate because it is from another CA than this host's acme.ca. While
-// an administrator changes that setting host by host, two hosts must not keep replacing each other's certificates. So only the host with
-// the newer setting may do so.
+// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of the host orderedBy. It is called if
+// orderedBy has placed an order, certificateAge ago, at another CA than the one that this host uses.
+//
+// While an administrator changes acme.ca host by host, two hosts must not keep replacing each other's certificates. So only the host with
+// the newer setting may replace a certificate from another CA.
 func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Duration) bool {
 	if orderedBy == g.host {
 		return true // Our own setting has changed since we ordered it.
 	}
 	if m := g.members[orderedBy]; m != nil && m.wantsSameCertificates {
-		return true // The other host has since switched to our CA.
+		return true // The other host has since switched to our CA, because wantsSameCertificates compares the CA too.
 	}
-	// If we have started after the certificate was ordered, we have also read our setting after that.
+	// The setting is read when the daemon starts. If this daemon has started after the order, its setting is taken to be the newer one.
 	return time.Since(g.startedAt) < certificateAge
 }

@@ -16,9 +16,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all gateway hosts. The
-// host edge1 locks the record by setting State.LockHolder to "edge1", then talks to the CA, and finally stores the certificate or the
-// failure.
+// This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all edge hosts. The
+// ordering host locks the record by writing its own name into State.LockHolder. It then talks to the CA, and finally stores the certificate
+// or the failure.
 
 // orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
 const orderTimeout = 5 * time.Minute
@@ -57,8 +57,9 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	if !locked {
 		return
 	}
+	// outcome always holds diagnostics. Despite its type, failure, the order has failed only if outcome.err is set.
 	issued, outcome := m.obtain(ctx, r)
-	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
+	gotCertificate := issued.Number != 0 // Number is 0 only in an empty Issued.
 	interrupted := ctx.Err() != nil && !gotCertificate
 	takenOver := errors.Is(outcome.err, errLockedByOther)
 	if interrupted || takenOver { // Neither counts as a failure of the order.
@@ -106,8 +107,8 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 		m.storeCertificate(r, issued)
 		return nil
 	})
-	if r == nil {
-		if outcome.err == nil { // The store has rejected the CA's certificate as unusable, so the order has failed after all.
+	if r == nil { // The local edit has failed. After a mere replication error, editRecord would have returned the record.
+		if outcome.err == nil { // The store has rejected the CA's certificate as unusable. Record that as the order's failure.
 			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
@@ -123,7 +124,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	}
 }
 
-// recordSuccess clears the failures of a record. It must be called before the new certificate replaces the old certificate.
+// recordSuccess clears the failures of a record. Call it before the new certificate is stored, because isNewToCA looks at the old one.
 func (m *Manager) recordSuccess(r *replica.Record) {
 	state := &r.State
 	state.Failure = ""
@@ -138,8 +139,8 @@ func (m *Manager) recordSuccess(r *replica.Record) {
 	}
 }
 
-// recordFailure stores why an order has failed, and when to retry. RetryAt follows the backoff. EarliestRetry is the earliest time
-// that the CA's rate limits allow, even if the backoff is cut short.
+// recordFailure stores why an order has failed, and two times. RetryAt is when the backoff ends. The backoff may be cut short later, for
+// example after a change in DNS, but never to before EarliestRetry, which follows from the CA's rate limits.
 func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state := &r.State
 	now := m.ca.now()
@@ -150,10 +151,10 @@ func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state.FailedWith = outcome.circumstances
 	state.FailedWith.CABusy = outcome.kind() == kindUnavailable || outcome.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(outcome.retryAfter)
-	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
-	// The bucket's whole state is one timestamp, ValidationsFullAt, at which it will be full again.
+	// CAs limit failed validations with a token bucket, and the record tracks a copy of that bucket. Its only state is ValidationsFullAt, the
+	// time at which it will be full again. Take a token for this failure, and allow no retry until the bucket has another token.
 	if outcome.isValidationFailure() {
-		bucket := failedValidations()
+		bucket := failedValidations() // the bucket's size and rate
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
 		state.EarliestRetry = later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
 	}
@@ -176,6 +177,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	defer cancel()
 	outcome.challenge = m.challengeFor(r.Name)
 	outcome.circumstances.SettingsHash = m.currentSettings().hash
+	// attempt runs the order, and stores its error in outcome.
 	if outcome.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
 		issued = m.attempt(ctx, r, solver, &outcome)
@@ -192,7 +194,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &outcome)
 		outcome.replicationErr = solver.replicationErr
 	}
-	outcome.err = m.recheckAccount(ctx, outcome) // drops the cached account if it may be the cause
+	outcome.err = m.recheckAccount(ctx, outcome) // keeps the error, unless a closed account turns out to be its cause
 	if outcome.kind() == kindUnavailable {
 		m.ca.suspendUntilProbed() // hold all orders back until the CA responds again
 	}
@@ -201,7 +203,8 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in outcome.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, outcome *failure) replica.Issued {
-	// The ACME library hides the HTTP responses. So our transport records Retry-After and server errors in hints, via the context.
+	// The ACME library hides the HTTP responses from us. So our HTTP transport records Retry-After and server errors in hints, which it finds
+	// in the context.
 	ctx, hints := withRetryHints(ctx)
 	// A CA may keep a failed challenge open, which would stall the order. The transport then cancels this context, with the CA's error
 	// as the cause.
@@ -232,12 +235,12 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	directory, _ := client.GetDirectory(ctx)
 	supportsARI := directory.RenewalInfo != ""
 	issuedBySameCA := r.Issued.CA == m.cfg.Directory() // A CA is identified by the URL of its directory.
+	// Replaces is the field that names the old certificate. It may have caused the previous order to fail, so leave it out after a failure.
 	if supportsARI && issuedBySameCA && r.State.Failure == "" {
 		order.Replaces = r.Leaf()
 	}
 	chains, err := client.ObtainCertificate(ctx, order)
-	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
-	// other error, the next attempt omits the field because State.Failure is set.
+	// The CA may refuse the field Replaces, for example for a certificate of an earlier account. In that case, retry at once without it.
 	firstTry := failure{err: err}
 	replacementRefused := order.Replaces != nil && firstTry.kind() == acme.ProblemTypeUnauthorized && !firstTry.isValidationFailure()
 	if replacementRefused {

@@ -22,8 +22,9 @@ const (
 
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
 //
-// Each domain name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only one host, the
-// leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.LockHolder to "edge1".
+// Each domain name has a record with its certificate and its order state, which is replicated to all edge hosts. Only one host, the leader,
+// starts orders. It first locks the record, so that no other host orders the same name. For example, edge1 sets State.LockHolder to "edge1"
+// in the record of shop.example.com.
 // A record's Leaf method returns its parsed certificate, or nil if it has none yet.
 //
 // The embedded Manager provides the records (s.store), the other hosts (s.group), and the certificate authority (s.ca).
@@ -32,7 +33,8 @@ type scheduler struct {
 	*Manager
 	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
 	seenLocks  map[string]seenLock // the locks of other hosts, by name
-	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
+	// pollingARI is set while a goroutine asks the CA when to renew certificates (ACME Renewal Information, ARI). During that time, only that
+	// goroutine may use renewalPolls.
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
 
@@ -51,7 +53,8 @@ type seenLock struct {
 	orderStarted, firstSeen time.Time
 }
 
-// runRound starts the orders that are due, and publishes the current certificates, problems and faults.
+// runRound starts the orders that are due, and hands the current certificates to the daemon. For the status, it also stores why orders are
+// postponed, and which faults this host has.
 func (s *scheduler) runRound(ctx context.Context) {
 	s.releaseStaleLocks()
 	// Give the proxy the current challenge tokens. A failure is reported by the host that runs the order.
@@ -60,11 +63,11 @@ func (s *scheduler) runRound(ctx context.Context) {
 		s.syncRecords(ctx)
 	}
 	restored := s.hasRestoredRecords()
-	// Hand the certificates to the daemon at the end. This is deferred so that it runs after s.mu is released.
+	// At the end of the round, hand the certificates to the daemon. This is deferred first, so that it runs after s.mu has been unlocked.
 	defer func() {
 		s.publish()
 		if restored {
-			s.overlay.markRestored() // the daemon's reconcile loop waits for this after a start
+			s.overlay.markRestored() // after a start, the daemon waits for this call before it builds the proxy's configuration
 		}
 	}()
 	s.mu.Lock()
@@ -74,8 +77,9 @@ func (s *scheduler) runRound(ctx context.Context) {
 	now := s.ca.now()
 	due, notDue, waiting := s.classifyWanted(wanted, now)
 	postponed := map[string]string{} // for each name that is due but must wait, the reason
+	// applyQuotas adds the names that exceed a quota to postponed, and returns the rest.
 	admitted := s.applyQuotas(due, now, postponed)
-	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // Waiting for the start is not worth reporting.
+	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // errStarting is normal just after a start, so it is not reported.
 		for _, c := range admitted {
 			postponed[c.Name] = cannotOrderErr.Error()
 		}
@@ -84,7 +88,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 		s.watchAddresses(ctx, waiting)    // looks the names up in DNS
 		s.retryAfterChanges(waiting, now) // ends a backoff if the DNS addresses or the settings have changed
 		s.startOrders(ctx, admitted)
-		s.fetchRenewalInfo(ctx, notDue)
+		s.fetchRenewalInfo(ctx, notDue) // asks the CA when these certificates should be renewed
 	}
 	faults := s.findFaults()
 	s.mu.Lock()
@@ -96,7 +100,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 // classifyWanted divides the sorted names that Kubernetes objects ask for into three lists, which overlap:
 //   - due: the names that should be ordered now.
 //   - notDue: the other names that have a certificate.
-//   - waiting: the names that are due, are being ordered, or have failed.
+//   - waiting: the names that wait for a certificate, because they are due, are being ordered, or have failed.
 func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []candidate, notDue, waiting []*replica.Record) {
 	for i, order := range wanted {
 		if i > 0 && order.Name == wanted[i-1].Name { // several objects may want the same name
@@ -120,7 +124,7 @@ func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []c
 // hasRestoredRecords reports whether the list of certificates is complete after a start: the records of the other hosts and of the
 // cluster have been read, or the wait for them has timed out.
 func (s *scheduler) hasRestoredRecords() bool {
-	if !s.group.hasJoined() {
+	if !s.group.hasJoined() { // no other host has responded yet, and the wait for one has not timed out
 		return false
 	}
 	stillLoading := errors.Is(s.checkRecordsLoaded(), errStarting)
@@ -130,6 +134,7 @@ func (s *scheduler) hasRestoredRecords() bool {
 // releaseStaleLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
 func (s *scheduler) releaseStaleLocks() {
 	for _, r := range s.store.All() {
+		// This first test only avoids needless edits. The callback repeats it, because the record may change in between.
 		if r.State.LockHolder != s.cfg.Host {
 			continue
 		}
@@ -146,13 +151,15 @@ func (s *scheduler) releaseStaleLocks() {
 
 // syncRecords removes obsolete records, and syncs the rest with the other hosts and with their copies in the cluster.
 func (s *scheduler) syncRecords(ctx context.Context) {
-	if s.ca.availabilityError() == nil { // only with the CA's time, because a wrong local clock could delete valid certificates
+	// Remove records only while the CA is available, because only then is its time known. A wrong local clock could delete valid certificates.
+	if s.ca.availabilityError() == nil {
 		now := s.ca.now()
 		if err := s.store.Expire(func(r *replica.Record) bool { return isObsolete(r, now) }); err != nil {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
-	// The digest is a hash of the names that this host wants, which is compared with that of the other hosts.
+	// wantsDigest is a hash of the names for which this host needs certificates. poll compares it with the hashes of the other hosts. A host
+	// that keeps wanting different names is not accepted as the leader, because it would not order this host's certificates.
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.clusterWriteErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
@@ -163,8 +170,8 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 	s.lastSync = time.Now()
 }
 
-// isObsolete reports whether a record can be deleted: it is not an account, has no recent order and no pending retry, and its
-// certificate, if it has one, expired long ago.
+// isObsolete reports whether a record can be deleted: it has no recent order and no pending retry, and its certificate, if it has one,
+// expired long ago. The record that holds the key of the ACME account is never obsolete.
 func isObsolete(r *replica.Record, now time.Time) bool {
 	if strings.HasPrefix(r.Name, accountPrefix) {
 		return false
@@ -192,8 +199,8 @@ func (s *scheduler) findFaults() (faults []string) {
 		}
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
-		// A new or changed difference may be an error of our estimate of the CA's clock, which stands still while this host is suspended.
-		// So hold orders back until the CA's clock has been read again.
+		// The CA's time is an estimate: the last reading of its clock, plus the time that has passed since. The estimate falls behind while this
+		// machine is suspended. So if the skew is new or has changed, hold orders back until the CA's clock has been read again.
 		if (skew - s.skew).Abs() > toleratedSkew {
 			s.ca.suspendUntilProbed()
 		}
@@ -203,9 +210,11 @@ func (s *scheduler) findFaults() (faults []string) {
 	return faults
 }
 
-// renewalTime returns when to replace a certificate: at the stored time if there is one, and otherwise after two thirds of its lifetime.
+// renewalTime returns when to replace the certificate of a record. By default, that is after two thirds of the certificate's lifetime. A
+// time in State.RenewAt overrides the default. It comes from the CA's advice (ARI), or from a forced renewal.
 func renewalTime(r *replica.Record) time.Time {
-	if r.State.RenewFor == r.Issued.Number { // the stored time belongs to the current certificate
+	// RenewAt may be left over from an earlier certificate. It counts only if RenewFor has the number of the current one.
+	if r.State.RenewFor == r.Issued.Number {
 		return r.State.RenewAt
 	}
 	leaf := r.Leaf()
@@ -233,8 +242,9 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	// After a change of the configured CA, replace the certificate at once. This host's setting must be the newer one. Otherwise two
-	// hosts with different settings would keep replacing each other's certificates.
+	// After a change of the configured CA, replace the certificate at once. During a rollout of that change, however, two hosts have different
+	// settings, and would keep replacing each other's certificates. So this host replaces the certificate only if its own setting is newer
+	// than that of Issued.By, the host that ordered it.
 	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
 		return true
 	}
@@ -251,8 +261,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	return now.Sub(orderedAt) >= minAge
 }
 
-// isInBackoff reports whether a name must still wait after a failed order. The wait ends early if the administrator has since
-// switched to another CA. Hosts may disagree about the CA, so this host's setting must be newer than that of the record's writer.
+// isInBackoff reports whether a name must still wait after a failed order.
 func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if !now.Before(r.State.RetryAt) {
 		return false
@@ -260,12 +269,14 @@ func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
+	// The order has failed at a CA that this host does not use. Either the administrator has switched CAs since, which ends the backoff, or
+	// this host's setting is the outdated one. To tell which, compare it with the setting of State.Writer, the host that recorded the failure.
 	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
 func (s *scheduler) isCutOffFrom(host string) bool {
-	// Without a direct channel, hosts exchange records only through the cluster's Secrets.
+	// cfg.Group is the direct channel between the hosts. Without it, they exchange records only through the cluster's Secrets.
 	if s.cfg.Group == nil && s.cfg.Cluster != nil {
 		_, err := s.cfg.Cluster.ReadStatus()
 		return err != nil && host != s.cfg.Host
@@ -276,7 +287,7 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 // isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
 func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	lockHolder := r.State.LockHolder
-	// No other live host holds the lock, so only this host's own orders count.
+	// If no other live host holds the lock, only this host's own orders count.
 	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
 		delete(s.seenLocks, r.Name)
 		s.mu.Lock()
@@ -284,9 +295,11 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 		_, isRunning := s.openOrders[r.Name]
 		return isRunning
 	}
-	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
+	// Another host holds the lock. Measure the timeout from when this host first saw the lock, so that the other host's clock does not matter.
+	// A different State.Started means a new order, which restarts the timeout.
 	if !s.seenLocks[r.Name].orderStarted.Equal(r.State.Started) {
 		s.seenLocks[r.Name] = seenLock{orderStarted: r.State.Started, firstSeen: time.Now()}
 	}
+	// The lock lasts as long as the longest possible order, plus one request to the CA.
 	return time.Since(s.seenLocks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
 }

@@ -25,8 +25,8 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. A cluster whose
-// kubeconfig mistakenly points to another configured cluster gets no endpoints.
+// Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. The result is incomplete only
+// while the daemon's first build waits for the clusters to be read.
 func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s := m.state.Load()
 	if len(s.clusters) == 0 {
@@ -40,17 +40,20 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 		if c.Home {
 			continue // its objects are base itself
 		}
-		cluster := s.watchers[c.Name] // nil if the cluster is not watched
-		if cluster == nil || s.duplicateOf(cluster, home, base) != "" {
+		watcher := s.watchers[c.Name] // nil if the cluster is not watched
+		// A cluster gets no endpoints if it is not watched. The same goes for a duplicate: a cluster whose kubeconfig mistakenly points to
+		// another configured cluster.
+		if watcher == nil || s.duplicateOf(watcher, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
-			c.Objects = cluster.endpoints.Load().Objects
+			c.Objects = watcher.endpoints.Load().Objects
 		}
 	}
 	return &out, !m.starting.Load()
 }
 
-// Track implements layers.Tracker. It records which cluster the daemon is using as the home.
+// Track implements layers.Tracker. The daemon calls it with each snapshot that it builds from. The cluster from which that snapshot was
+// read is the home in use, so Track stores its name in homeInUse.
 func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	before := m.Home()
 	home := m.state.Load().homeOf(base)
@@ -61,8 +64,8 @@ func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	}
 }
 
-// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured.
-// It prefers homeInUse, which Track takes from the latest snapshot. The fallback, HomeAmong, uses the stored choice.
+// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. That is normally homeInUse, which
+// Track sets. If homeInUse is not set yet, or is no longer configured, the record and the configuration decide.
 func (m *Manager) Home() string {
 	s := m.state.Load()
 	if home := m.homeInUse.Load(); home != nil && isListed(s.clusters, *home) {
@@ -71,8 +74,8 @@ func (m *Manager) Home() string {
 	return s.record.HomeAmong(s.clusters)
 }
 
-// homeOf returns the name of the cluster that a snapshot was read from. It identifies the cluster by the path of its kubeconfig,
-// and falls back to the recorded home.
+// homeOf returns the name of the cluster that a snapshot was read from: the configured cluster with the same kubeconfig path. If there is
+// none, it returns the home that the record or the configuration names.
 func (s *state) homeOf(base *snapshot.Snapshot) string {
 	return cmp.Or(s.ownerOf(base.Kubeconfig), s.record.HomeAmong(s.clusters))
 }
@@ -97,15 +100,15 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 
 // stillReading names a cluster that has neither been read nor failed yet, or returns "".
 func (m *Manager) stillReading() string {
-	for name, cluster := range m.state.Load().watchers {
-		if cluster.isStillReading() {
+	for name, watcher := range m.state.Load().watchers {
+		if watcher.isStillReading() {
 			return name
 		}
 	}
 	return ""
 }
 
-// catchUp waits until every cluster has been read or has failed.
+// catchUp waits until every cluster has been read or has failed, for `headgate status --wait`.
 func (m *Manager) catchUp(ctx context.Context) error {
 	if await(ctx, func() bool { return !m.starting.Load() && m.stillReading() == "" }) {
 		return nil

@@ -37,7 +37,8 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 	return partners
 }
 
-// Details describes the clusters without asking other hosts. It checks every routed Service, so it is slower than summaries.
+// Details describes the clusters without asking other hosts. It checks for each Service whether a cluster can serve it, so it is slower
+// than the method summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
 	lastSync := m.lastSync.Load()
@@ -101,7 +102,8 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
-	// Report a kubeconfig that mistakenly leads to another configured cluster.
+	// Report a kubeconfig that mistakenly leads to another configured cluster. duplicateOf compares c with the home of the last sync. Right
+	// after a change of the home, that is still c itself, which would look like its own duplicate. Skip the check in that case.
 	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
@@ -122,7 +124,9 @@ func (s *state) problemsOfRecord(saveError error) []string {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	// After a finished migration, the record may name a cluster that has since been renamed, which is not a problem.
+	// A migration is finished once a cluster has been removed from the configuration, and at most one remains. There is no traffic to divide
+	// then. So it does not matter if the record names a cluster that the configuration lacks, such as the remaining cluster under an earlier
+	// name.
 	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}

@@ -17,7 +17,7 @@ import (
 // may now belong to a pod of bank/db. The quarantine stops the traffic to such addresses.
 //
 // It looks only at "unconfirmed" clusters, for which the proxy's endpoints may be outdated. Either such a cluster cannot be read, or so
-// many objects are missing from its latest listing that the daemon withholds that listing and keeps serving the old objects.
+// many objects are missing from its latest LIST responses (the "listing") that the loss guard keeps serving the old objects.
 //
 // An upstream is a port of a Service, and its peers are the addresses that the proxy connects to. An Endpoint is such an address
 // together with the name of its cluster.
@@ -27,10 +27,10 @@ type servedView struct {
 	upstreams []*model.Upstream
 	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
 	backends []*reach.Backend
-	objects  *snapshot.Snapshot
+	objects  *snapshot.Snapshot // the Kubernetes objects, for looking up Services and Nodes
 	// homeCluster is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
 	homeCluster string
-	// fromStoredState is set if the upstreams were saved before the daemon's start, so that objects may lack their Services.
+	// fromStoredState is set if the upstreams were saved before the daemon's start. Their Services may then be missing from objects.
 	fromStoredState bool
 }
 
@@ -48,18 +48,21 @@ func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 	return service
 }
 
-// leadsToACluster is false for ExternalName Services and for Services from `headgate apply`, which a rebuilt cluster does not affect.
+// leadsToACluster reports whether an upstream's peers are in a cluster, so that a rebuild can affect them. That is not so for a Service
+// from `headgate apply`, or for an ExternalName Service that names a server elsewhere.
 func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	service := v.findService(u)
 	if service == nil || service.Type == snapshot.ServiceExternalName {
-		return !u.Outside // Outside is set if some peers may not be pods
+		// The Service does not tell where the peers are, so rely on the upstream. Outside is set if some peers may be outside the cluster.
+		return !u.Outside
 	}
 	return !service.Applied()
 }
 
-// mayBeExternalName reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
-// stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed. One of its
-// addresses is still quarantined if the cluster now lists it for a pod of another Service.
+// mayBeExternalName reports whether a stored upstream is ambiguous. The flag Outside is set both for an ExternalName Service, and for a
+// Service with a hand-written EndpointSlice, which may list pods. If the Service is not known, the two cannot be told apart.
+//
+// Such an upstream is not probed. One of its addresses is quarantined only if the cluster lists it for a pod of another Service.
 func (v servedView) mayBeExternalName(u *model.Upstream) bool {
 	return v.fromStoredState && u.Outside && v.findService(u) == nil
 }
@@ -72,7 +75,7 @@ func (v servedView) withoutUnaffected() servedView {
 
 func (v servedView) endpointOf(u *model.Upstream, p model.Peer) Endpoint {
 	e := Endpoint{Address: p.Address}
-	// In an upstream that spans several clusters, a peer's Cluster is an index into Shares.
+	// u.Clusters is set if the upstream spans several clusters. Shares then has one entry for each, and p.Cluster is the index of the peer's.
 	if u.Clusters != nil && u.Clusters.Shares[p.Cluster].Name != v.homeCluster {
 		e.Cluster = u.Clusters.Shares[p.Cluster].Name
 	}
@@ -91,11 +94,11 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 	}
 }
 
-// probeTargets returns the endpoints to probe in the clusters whose current state is unknown. UDP ports cannot be probed.
+// probeTargets returns the endpoints to probe in the unconfirmed clusters. UDP ports cannot be probed.
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
-		isUDP := strings.Contains(string(u.ID), "#udp")
+		isUDP := strings.Contains(string(u.ID), "#udp") // The ID of a UDP upstream has this mark after its port.
 		if !isUDP && !v.mayBeExternalName(u) {
 			targets = append(targets, e)
 		}
@@ -111,7 +114,7 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 // possiblePeers lists all pods, and the NodePorts on their nodes. The current peers are not enough: the pods of a node that is down
 // are in no upstream, but would be used again as soon as anything responds at their addresses.
 func (v servedView) possiblePeers() (list []Endpoint) {
-	// Index the node IPs by node name. Nodes outside the home have their cluster's name as a prefix.
+	// Index the node IPs by node name. The name of a node outside the home cluster gets its cluster's name as a prefix.
 	nodeIPs := map[string][]netip.Addr{}
 	for _, node := range v.objects.Nodes {
 		nodeIPs[node.Name] = node.InternalIPs
@@ -137,8 +140,9 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// findReassignedEndpoints returns the served endpoints whose address a withheld listing has only for other Services. The served
-// upstreams do not name their pods, so only Services can be compared.
+// findReassignedEndpoints returns the served endpoints whose address now belongs to another Service. It matters only if the loss guard
+// withholds a cluster's listing as a whole, so that the proxy still serves the upstreams from before the daemon's start. Those upstreams do
+// not name their pods, so only Services can be compared.
 func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
 	// Several upstreams may use one endpoint. It counts as reassigned only if none of their Services still has it.
 	inListing, stillOwned := map[Endpoint]bool{}, map[Endpoint]bool{}
@@ -150,7 +154,7 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 		}
 		isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
 		if v.mayBeExternalName(u) && !slices.ContainsFunc(owners, isPod) {
-			continue // several Services may share a server outside the cluster
+			continue // The address is no pod, but perhaps a server outside the cluster, which several Services may share.
 		}
 		inListing[e] = true
 		if slices.ContainsFunc(owners, func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }) {
@@ -166,13 +170,13 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 	return reassigned
 }
 
-// remainingPeers returns the peers of an upstream that are not quarantined. The list must be sorted.
+// remainingPeers returns the peers of an upstream that are not quarantined. The list quarantined must be sorted.
 func (v servedView) remainingPeers(u *model.Upstream, quarantined []Endpoint) []model.Peer {
 	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return containsEndpoint(quarantined, v.endpointOf(u, p)) })
 }
 
-// usedByUpstreams returns the quarantined endpoints that an upstream really uses. Others may never have been reachable, such as the pods of
-// a cluster that is served through NodePorts.
+// usedByUpstreams returns those quarantined endpoints that an upstream really uses. The other quarantined endpoints may never have been
+// reachable, such as the pods of a cluster that is served through NodePorts.
 func (v servedView) usedByUpstreams(quarantined []Endpoint) []Endpoint {
 	var list []Endpoint
 	for _, e := range v.endpoints() {

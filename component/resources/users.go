@@ -36,12 +36,15 @@ func serviceOf(upstream model.UpstreamID) string {
 	return "Service " + namespace + "/" + service
 }
 
-// findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read
-// the table, so it counts the host's TCP sockets, including those in TIME_WAIT, and the connections that the kernel forwards.
+// findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read the
+// conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards,
+// which have no socket. A socket that is connected to an endpoint counts for that endpoint's Service, and an incoming one for its client.
+//
+// proc is where procfs is mounted, and m is the served configuration.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
 	serviceByAddress := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
-		for _, peer := range upstream.Peers {
+		for _, peer := range upstream.Peers { // the upstream's endpoints
 			serviceByAddress[peer.Address] = serviceOf(upstream.ID)
 		}
 	}
@@ -49,7 +52,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	clients := map[string]int64{}
 	portRange := readSysctl(proc, portRangeSysctl) // the first and the last ephemeral port
 	count := func(local, remote netip.AddrPort, _ string) {
-		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
+		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1] // The local port is an ephemeral one.
 		if service, found := serviceByAddress[remote]; found {
 			services[service]++
 		} else if !outgoing && remote.Port() != 0 { // an incoming connection; a listening socket has the remote port 0
@@ -58,6 +61,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	}
 	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	// Streams are the TCP and UDP services.
 	for _, stream := range m.Streams {
 		if stream.KernelCanForward() {
 			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
@@ -76,9 +80,11 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	return users
 }
 
-// sharedDicts returns the usage of the nginx shared dicts "peers" and "metrics" if they are at least half full, together with their
-// largest user. That is the namespace with the most endpoints or routes. Its amount is 0, because its size in bytes is not known.
-// A sample holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
+// sharedDicts adds the largest user to nginx's report on two of its shared dicts, if they are at least half full. The dict "peers" holds
+// the health of endpoints, so its largest user is the namespace with the most endpoints. For the dict "metrics", it is the namespace with
+// the most routes. The user's amount is given as 0, because its size in bytes is not known.
+//
+// s holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
 func (s *sample) sharedDicts() map[string]luapush.Usage {
 	usages := map[string]luapush.Usage{}
 	type namespaceCounter func(*model.Model) map[string]int64

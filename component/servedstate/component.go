@@ -1,8 +1,11 @@
-// Package servedstate checks whether this gateway host serves the same Kubernetes objects as the other hosts of its group (its
-// partners). A host that lags behind, or reads the wrong cluster, then hands its virtual IPs to a better host.
+// Package servedstate checks whether this edge host serves the same Kubernetes objects as the other hosts of its group (its partners). A
+// host that lags behind, or reads the wrong cluster, then hands its VIPs to a better host.
 //
-// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, exchanges its reports with the
-// partners, saves its state (served.Memory), and lists the clusters again when the tracker asks for that.
+// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, and exchanges the tracker's reports
+// with the partners. When the tracker asks for it, the package also lists all objects of the Kubernetes clusters again.
+//
+// The proxy keeps serving while the daemon restarts. So the package saves the tracker's memory (served.Memory) in a file: what the proxy
+// serves, when that was last known to be up to date, and which cluster the group should read.
 package servedstate
 
 import (
@@ -26,10 +29,10 @@ import (
 	"headgate/vip/served"
 )
 
-// savePause is the minimum time between two writes of the tracker's state.
+// savePause is the minimum time between two writes of the tracker's memory.
 const savePause = 5 * time.Second
 
-// Daemon is what the component needs beyond the component.Host.
+// Daemon holds what this component needs from the daemon, in addition to the component.Host that all components get.
 type Daemon struct {
 	// Watch reads the "home" cluster, from which the routes come. It is nil if the routes come from manifest files instead.
 	Watch              *kubewatch.Source
@@ -48,13 +51,13 @@ type Monitor struct {
 
 	lastRun atomic.Pointer[component.Sync] // the result of the reconcile loop's last pass
 	synced  chan struct{}                  // signals that lastRun has changed
-	unsaved chan struct{}                  // signals that the tracker's state must be saved
+	unsaved chan struct{}                  // signals that the tracker's memory must be saved
 
 	mu                 sync.Mutex // guards the fields below
 	tracker            *served.Tracker
 	partnerNames       []string // the names of the known partners
 	configuredPartners int      // the number of configured partners
-	hasObservedRun     bool     // the tracker has seen a configuration that this process has built
+	hasObservedRun     bool     // the tracker has seen a result of the reconcile loop since this process started
 }
 
 // Component returns the tasks and hooks that the daemon runs for this package, and their Monitor. They run even on a host without
@@ -77,7 +80,8 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 	}
 	c.AfterSync = monitor.afterSync
 	c.Conditions = monitor.conditions
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)} // receives the partners' reports
+	// A topic is a kind of call between hosts. This handler receives the partners' reports.
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)}
 	return c, monitor
 }
 
@@ -88,7 +92,7 @@ func (monitor *Monitor) afterSync(run component.Sync) {
 	}
 }
 
-// withTracker calls use under the lock, and schedules a save if the tracker's state has changed.
+// withTracker calls use under the lock, and schedules a save if the tracker's memory has changed.
 func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) {
 	monitor.mu.Lock()
 	defer monitor.mu.Unlock()
@@ -99,13 +103,15 @@ func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) 
 	}
 }
 
-// load recreates the tracker from the state that the previous process has saved.
+// load recreates the tracker from the memory that the previous process has saved.
 func (monitor *Monitor) load(context.Context) error {
 	memory, err := statefile.Load(monitor.host.Paths.ServedCluster, statefile.JSON[served.Memory])
 	if err != nil {
 		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
-	if monitor.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
+	// FirstStart means that the daemon has found no saved state for the proxy, so the proxy serves nothing, whatever the memory says. Keep
+	// only which cluster the group should read.
+	if monitor.host.FirstStart {
 		memory = served.Memory{GroupCluster: memory.GroupCluster}
 	}
 	monitor.mu.Lock()
@@ -116,8 +122,8 @@ func (monitor *Monitor) load(context.Context) error {
 	return nil
 }
 
-// saveLoop saves the tracker's state after each change. A full disk is not fatal: the status already reports it, and an outdated file
-// only makes this host's state look older than it is.
+// saveLoop saves the tracker's memory after each change. A full disk is not fatal: the status already reports it, and after a restart an
+// outdated file only makes the served objects look older than they are.
 func (monitor *Monitor) saveLoop(ctx context.Context) error {
 	failing := false
 	save := func() {
@@ -158,7 +164,8 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		finding = t.Finding(now)
-		// The proxy has a new configuration, but the tracker has not seen it yet, and still describes the one from before the restart.
+		// Just after a restart, the reconcile loop may have updated the proxy before the tracker has seen the result. The summary then still
+		// describes what the proxy served before the restart. The flag Unchecked tells the partners not to rely on it.
 		if hasSynced && !monitor.hasObservedRun {
 			s.Flags |= served.Unchecked
 		}
@@ -166,9 +173,8 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	return s, finding
 }
 
-// Accept carries out `headgate accept`. With it, the operator confirms that this host is meant to read another cluster than its
-// partners, or to lack most of their routes.
-// It returns a sentence about what has changed, or "".
+// Accept carries out `headgate accept`. With that command, the operator confirms that this host is meant to read another cluster than its
+// partners, or to lack most of their routes. Accept returns a sentence about what has changed, or "".
 func (monitor *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault
 	monitor.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })

@@ -10,11 +10,14 @@ import (
 	"headgate/vip/served"
 )
 
-// digest checksums the Kubernetes objects that a gateway host has read, so that hosts can compare whether they have the same objects.
-// It does not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
+// digest checksums the Kubernetes objects that an edge host has read, so that hosts can compare whether they have the same objects. It does
+// not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
 //
-// Each object adds its checksum to one of several buckets. So an update only has to subtract and add the objects that have changed.
-// In a busy cluster, two hosts rarely have exactly the same objects, but most of their buckets agree.
+// The objects are spread over several buckets by their names, and each bucket has the sum of its objects' checksums. So an update only has
+// to subtract and add the checksums of the objects that have changed.
+//
+// A single sum would not do, because two hosts in a busy cluster rarely have exactly the same objects at the same moment. With buckets,
+// only those with a recent change differ.
 type digest struct {
 	// fromManifests is set if the objects come from manifests instead of a cluster.
 	fromManifests bool
@@ -25,8 +28,9 @@ type digest struct {
 // update returns the sums of a snapshot and of the other clusters that it uses.
 func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 	if objects.SecretGrants != nil {
-		// In this mode, headgate reads Secrets only in namespaces that grant access. A host keeps watching such a namespace after the last
-		// reference to it is gone. Two healthy hosts can therefore have different Secrets, so leave all Secrets out.
+		// SecretGrants is set if headgate may read Secrets only in certain namespaces. A host starts watching such a namespace when an object
+		// references a Secret in it, and keeps watching after that reference is gone. Two healthy hosts can therefore have different Secrets, so
+		// leave all Secrets out.
 		withoutSecrets := *objects
 		withoutSecrets.Secrets = nil
 		objects = &withoutSecrets
@@ -37,7 +41,8 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 			next[c.Name] = c.Objects
 		}
 	}
-	// Subtract the objects of clusters that are no longer in use, and then apply the changes of the other clusters.
+	// Subtract the objects of clusters that are no longer in use, by comparing them with an empty snapshot. Then apply the changes of the
+	// clusters that are in use.
 	for name, old := range d.last {
 		if next[name] == nil {
 			d.apply(name, old, &snapshot.Snapshot{})
@@ -57,8 +62,10 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 // apply updates the sums for the objects that differ between two snapshots of a cluster. The sums may wrap around, which does no harm.
 func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	for _, kind := range snapshot.Kinds() {
+		// An optional kind is one that only some feature needs, so a host with another configuration may not read it. Skip such kinds, except for
+		// Gateway API objects and EdgePolicies.
 		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
-			continue // whether a host reads these kinds depends on its configuration
+			continue
 		}
 		kind.EachChange(old, next, func(key snapshot.Key, before, after snapshot.Object) {
 			bucket := hash(cluster, kind.Name, key) % served.Buckets
@@ -67,8 +74,10 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	}
 }
 
-// checksum identifies the version of an object. It is 0 for an object that other hosts need not have. Examples are a certificate from
-// ACME, which has neither a UID nor a file, and a Secret of another type than TLS, which is only read on demand.
+// checksum identifies the version of an object. It is 0 for an object that a healthy host may lack, so that this object makes no
+// difference. Two examples are:
+//   - A certificate from ACME, which comes neither from a cluster nor from a manifest.
+//   - A Secret of another type than TLS, which is only read on demand.
 func (d *digest) checksum(o snapshot.Object) uint32 {
 	if o == nil {
 		return 0
@@ -84,7 +93,8 @@ func (d *digest) checksum(o snapshot.Object) uint32 {
 	if !isManifest || !d.fromManifests { // manifests count only if they are the source of the routes
 		return 0
 	}
-	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.
+	// A manifest has no version, so hash its content. Leave out its file (Origin) and the time at which it was first seen (Created), because
+	// those differ between hosts.
 	var fields map[string]json.RawMessage
 	text, _ := json.Marshal(o) // all objects of a snapshot can be encoded
 	_ = json.Unmarshal(text, &fields)

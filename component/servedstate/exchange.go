@@ -15,19 +15,20 @@ import (
 	"headgate/vip/served"
 )
 
-// The gateway hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags
-// behind the others (its partners). This file sends and receives these reports.
+// The edge hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags behind the
+// others (its partners). This file sends and receives these reports, and a served.Tracker compares them.
 //
-// A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated
-// routes. Tracker.SkipCheck waives that comparison. monitor.configuredPartners is the number of partners in the configuration, and
-// monitor.partnerNames lists the partners that are currently alive.
+// A starting host waits for a partner's report before it takes any VIPs, so that it does not attract traffic with outdated routes. If no
+// report can arrive, Tracker.SkipCheck ends that wait.
+//
+// monitor.configuredPartners is the number of partners in the configuration, and monitor.partnerNames lists those that are alive.
 const (
-	topic gossip.Topic = "served"
-	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the
-	// hosts' shared logical clock in step.
+	topic gossip.Topic = "served" // identifies these messages among all calls between hosts
+	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, to keep the hosts' clocks
+	// in step (see message.Clock).
 	sendInterval   = time.Second
 	repeatInterval = 30 * time.Second
-	// membersInterval is how often a host that has nothing to send looks for new members.
+	// membersInterval is how often a host asks which partners are alive. While a configured partner is missing, it asks every sendInterval.
 	membersInterval = 5 * time.Second
 	callTimeout     = 2 * time.Second
 	// checkAttempts is how often a starting host tries an unresponsive partner. After that, it may take virtual IPs without a comparison.
@@ -36,12 +37,15 @@ const (
 
 // message is both the request and the response. It travels as the Head, the JSON part, of a group.Message.
 type message struct {
-	From   string        `json:"from"`
+	From string `json:"from"`
+	// Clock is the sender's time on the group's clock, on which all times in a report are measured. Each host advances that clock by itself,
+	// and moves it forward when a partner sends a later time. So the hosts need no common wall clock.
 	Clock  time.Duration `json:"clock"`
 	Report served.Report `json:"report"`
 }
 
-// partnerState is the state of the exchange with one partner. The goroutine that has set busy owns the other fields.
+// partnerState is the state of the exchange with one partner. busy is set while a goroutine sends to the partner, and only that goroutine
+// may use the other fields.
 type partnerState struct {
 	busy     atomic.Bool
 	sent     served.Report // the last report that the partner has received
@@ -79,12 +83,12 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	partners := map[string]*partnerState{}
-	var listedAt time.Time
+	var membersFetchedAt time.Time
 	for {
 		partnersMissing := len(partners) < monitor.configuredPartners
-		listingIsDue := partnersMissing || time.Since(listedAt) >= membersInterval
-		if monitor.host.InGroup() && listingIsDue {
-			listedAt = time.Now()
+		fetchIsDue := partnersMissing || time.Since(membersFetchedAt) >= membersInterval
+		if monitor.host.InGroup() && fetchIsDue {
+			membersFetchedAt = time.Now()
 			monitor.updateMembers(ctx, partners)
 		}
 		for name, partner := range partners {
@@ -100,13 +104,15 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	}
 }
 
+// updateMembers asks which members of the group are alive, and updates partners and the tracker accordingly.
 func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*partnerState) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	names, err := monitor.host.Channel(topic).Members(ctx)
+	// Forget the partners that are not alive. After an error, names is empty, so nothing is sent until the members can be listed again.
 	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
-		return // the local process that knows the members is down, so do not conclude that they are gone
+		return // The local VIP process, which knows the members, is down. The partners may be fine, so do not tell the tracker.
 	}
 	for _, name := range names {
 		if partners[name] == nil {
@@ -123,6 +129,8 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	})
 }
 
+// send sends this host's report to one partner, and processes the report in the response. It does nothing if the partner has recently
+// received the same report, or during the backoff after a failure.
 func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
 	request := monitor.ownMessage()
@@ -136,8 +144,8 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// ErrOlderRelease means that the partner runs a release without this exchange, and Backoff would pause very long for it.
-		// Pass nil instead of err, because the partner needs the report as soon as it is upgraded.
+		// Pass nil instead of err, to get the ordinary backoff for every error. Backoff would return a very long pause for ErrOlderRelease, which
+		// means that the partner's release lacks this exchange. But that partner needs the report as soon as it is upgraded.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

@@ -27,10 +27,12 @@ const (
 	maxLines = 10
 )
 
-// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
-// Ingress gets a warning such as "headgate: the webhook answers at 192.0.2.1:8443". The address is the one that the API server has
-// called, so the command can tell whether the API server has picked up a changed ValidatingWebhookConfiguration.
-// If the check of an object fails, the warning starts with NotChecked instead.
+// `headgate webhook status` tests the webhook with a probe: a dry run of an Ingress named ProbeName, in any class and namespace. The
+// webhook responds with a warning that starts with ProbeResponse, such as "headgate: the webhook answers at 192.0.2.1:8443". That is the
+// address which the API server has called. The command can thus tell whether the API server has picked up a changed
+// ValidatingWebhookConfiguration.
+//
+// If the webhook is unable to check an object, whether a probe or not, it returns a warning that starts with NotChecked.
 const (
 	ProbeName     = "headgate-webhook-probe"
 	ProbeResponse = "headgate: the webhook answers at "
@@ -49,6 +51,7 @@ const (
 
 // review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
 // because the daemon copes with invalid objects, whereas a broken webhook must not block the cluster.
+// address is the host and port that the API server has called.
 func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
 	response := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
 	kind, relevant := s.inScope(r)
@@ -60,7 +63,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	change, err := decodeChange(kind, r)
 	var verdict admission.Verdict
 	if err == nil {
-		verdict, err = s.reviewer.review(ctx, change)
+		verdict, err = s.reviewer.review(ctx, change) // builds the configuration with the change, and collects the problems
 	}
 	switch {
 	case err != nil:
@@ -90,8 +93,8 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	return response, admitted
 }
 
-// inScope reports whether the webhook should check the request. It repeats the rules of the ValidatingWebhookConfiguration,
-// because somebody may have widened them.
+// inScope returns the kind of the request's object, and reports whether the webhook should check the request. It repeats the rules of the
+// ValidatingWebhookConfiguration, because somebody may have widened them.
 func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	isWrite := r.Operation == admissionv1.Create || r.Operation == admissionv1.Update
@@ -114,7 +117,8 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// A Kind decodes into the Go type of its field List. Replace that by the type for the request's API version, such as v1beta1.
+		// DecodeFromCluster derives the Go type of the object from the Kind's field List, which is for the default API version. The request may
+		// use another version, such as v1beta1. So decode with a copy of the Kind whose List is for the request's version.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -132,9 +136,10 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 	return c, err
 }
 
-// describeProblems turns the problems into messages, with the same wording as the Kubernetes Events for them.
+// describeProblems turns the verdict's problems into messages, with the same wording as the Kubernetes Events for them. kind and name
+// identify the object under review.
 func describeProblems(v admission.Verdict, kind, name string) (refusals, warnings []string) {
-	for _, unchecked := range v.Unchecked {
+	for _, unchecked := range v.Unchecked { // each says what could not be checked
 		warnings = append(warnings, "headgate: "+unchecked)
 	}
 	for _, p := range v.Problems {
@@ -152,7 +157,7 @@ func describeProblems(v admission.Verdict, kind, name string) (refusals, warning
 }
 
 // describeAccessChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
-// It hides which requests are exempt from another namespace's policy.
+// If a policy belongs to another namespace, the lines only say that "some requests" are exempt from it, and not which.
 func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	isOwnRouteWithPolicy := func(r *model.Route) bool {
 		isOwn := r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
@@ -172,6 +177,7 @@ func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (l
 	return firstLines(lines)
 }
 
+// firstLines keeps the first maxLines lines, and adds a line that counts the rest.
 func firstLines(lines []string) []string {
 	if len(lines) <= maxLines {
 		return lines

@@ -23,7 +23,7 @@ var (
 
 // Pass is the result of one pass of the daemon's reconcile loop: the objects, the build options, and the configuration built from them.
 type Pass struct {
-	// Options keeps the same pointer until the options or StrictPathTypes change, so comparing pointers detects both changes.
+	// Options points to a new value whenever the options or StrictPathTypes change. So one comparison of pointers detects both changes.
 	Options         *compose.Options
 	StrictPathTypes bool
 	Result          *compose.Result
@@ -32,9 +32,12 @@ type Pass struct {
 	Classless []snapshot.Key
 }
 
-// reviewer validates admission requests, one at a time. It does that with an admission.Validator, which builds the gateway's configuration
-// with the proposed change. The builder is incremental, so the reviewer also keeps it up to date in the background. It is separate
-// from the daemon's own builder, so the reconcile loop never waits for a review.
+// reviewer validates admission requests, one at a time. Its admission.Validator builds the gateway's configuration with the proposed
+// change, to see which problems the change would cause. The Validator is separate from the daemon's own builder, so the reconcile loop
+// never waits for a review.
+//
+// A build only processes what has changed since the Validator's previous build. The reviewer therefore also builds in the background after
+// each pass, so that a review has little left to process.
 type reviewer struct {
 	config      *Config
 	lastPass    atomic.Pointer[Pass]
@@ -85,17 +88,18 @@ func (r *reviewer) rebuild(ctx context.Context, p *Pass) {
 	r.validator.Sync(ctx, r.state, time.Now())
 }
 
-// refreshObjects takes the newest objects from the watch. The objects of the last pass could be too old, because one "kubectl apply"
-// may create a Service and then its Ingress before the next pass.
+// refreshObjects updates r.state with the newest objects from the daemon's watch of the cluster. p.Objects could be too old: one "kubectl
+// apply" may create a Service and then its Ingress before the next pass.
 func (r *reviewer) refreshObjects(p *Pass) {
 	objects := *r.config.Objects()
-	// The DNS results for ExternalName Services and the list of classless Ingresses come from the last pass.
+	// The watch supplies neither the DNS results for ExternalName Services nor the list of classless Ingresses, so take those from the pass.
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
 	r.state.Objects = &objects
-	r.state.LiveBuild = p.Result
+	r.state.LiveBuild = p.Result // the configuration that the daemon has built
 }
 
+// review checks one change. It fails if the daemon has not read the cluster yet, or if ctx ends while another build is running.
 func (r *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
 	if r.lastPass.Load() == nil {
 		return admission.Verdict{}, errNotSynced

@@ -23,7 +23,8 @@ import (
 func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
-		// Compute the configuration that would result if this key won. noneSetByAdmin lets the key overwrite every setting.
+		// A key counts as overridden only if it would change a setting that headgate.yaml sets. To find out, apply the key to a copy of the
+		// configuration, and pretend with noneSetByAdmin that headgate.yaml sets nothing.
 		ifApplied := r.fileConfig
 		overridden := false
 		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
@@ -56,6 +57,7 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 func (r *applier) warnAboutSurprises() {
 	c := r.Config
 	values := r.Kept.Values
+	// warnIf warns about the key if the condition holds, and if the key is in effect.
 	warnIf := func(name string, condition bool, reason problem.Reason, text string) {
 		if condition {
 			r.Warn(name, reason, text)
@@ -85,8 +87,10 @@ func (r *applier) warnAboutSurprises() {
 }
 
 // checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
-// It returns nil for other keys. A snippet may refer to definitions in http-snippet, which is taken from others.
-// Keys are processed alphabetically, so http-snippet is already known by then.
+// It returns nil for keys that are no snippets.
+//
+// A snippet may refer to definitions in http-snippet, so the check takes that key from others, the values that are accepted so far. Keys
+// are processed alphabetically, so http-snippet is accepted before location-snippet and server-snippet are checked.
 func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
 	snippets := snippet.Global{HTTP: others["http-snippet"]}
 	switch key {
@@ -100,7 +104,7 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 		return nil
 	}
 	for _, finding := range snippets.Check() {
-		if finding.FailsClosed && finding.Source == key {
+		if finding.FailsClosed && finding.Source == key { // Source is the key of the snippet that has the directive
 			return errors.New(finding.Message)
 		}
 	}
@@ -111,8 +115,9 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+		// Source is the snippet's key. The first case skips a snippet that comes from headgate.yaml, and not from the ConfigMap.
 		switch {
-		case !slices.Contains(r.Applied, finding.Source): // the snippet does not come from the ConfigMap
+		case !slices.Contains(r.Applied, finding.Source):
 		case finding.FailsClosed:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:

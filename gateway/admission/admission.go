@@ -25,7 +25,8 @@ const (
 	// maxBuildRounds limits the trial builds for one version of an object. A build is repeated whenever it needed more information, such as a
 	// Secret that had to be fetched or a regular expression that nginx had to compile.
 	maxBuildRounds = 6
-	// maxLookups bounds the objects that are looked up for one version, because each is a request to the API server.
+	// maxLookups limits the Secrets and ConfigMaps that are fetched for one version of an object, because each costs a request to the API
+	// server.
 	maxLookups = 8
 	// maxCachedChecks is how many results of nginx checks a Validator caches before it resets itself. Without a limit, dry-run requests
 	// could grow the cache forever.
@@ -130,10 +131,12 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
-	// From each build, take the subject's problems, and those problems in its namespace that the other build does not have.
-	// Then add the violations of Config.StrictPathTypes, which a build does not check.
+	// Collect the problems that matter, before and after the change: those of the subject, and those of other objects in its namespace that
+	// only one of the two builds has. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not check.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
+	// classify turns some problems into warnings, such as a missing dependency. After diffProblems, only the subject's new problems are still
+	// errors.
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
 	// During a migration, headgate may serve ("shadow") the objects of another controller, such as ingress-nginx, alongside it.
 	// Such an object is never rejected, because its own controller may be able to serve it.
@@ -155,7 +158,7 @@ func (v *Validator) trialBuild(
 	objects := state.Objects
 	lookedUp := map[objectID]bool{}
 	for range maxBuildRounds {
-		// Put the object into a shallow copy of the snapshot, because the original is shared.
+		// Put the object into a shallow copy of the snapshot, because the original is shared. Patch removes the key if the object is nil.
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.copyWithFreshUID(object)})
 		result = v.builder.Build(objects, now)
@@ -173,8 +176,9 @@ func (v *Validator) trialBuild(
 		if len(rejected) == 0 {
 			break
 		}
-		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
-		// Unlike RejectProfile, this does not rebuild all hosts. The object's hosts are rebuilt anyway, because it gets a fresh UID.
+		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object. Unlike
+		// RejectProfile, RejectProfileOfChanges does not rebuild all hosts: it takes effect only on hosts that are rebuilt anyway. That is enough
+		// here, because the object gets a fresh UID in each round, which makes the Builder rebuild its hosts.
 		for name, reason := range rejected {
 			v.builder.RejectProfileOfChanges(name, reason)
 		}
@@ -238,8 +242,8 @@ type references struct {
 	configMaps     []snapshot.Key
 }
 
-// referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
-// are created at once, the missing certificates of the others would use up maxLookups.
+// referencesOf returns the references of a build. Of the TLS certificates, it includes only those of the reviewed object. Otherwise, when
+// many Ingresses are created at once, the missing certificates of the other Ingresses would use up maxLookups.
 func referencesOf(result *compose.Result, object snapshot.Object) references {
 	refs := references{backendSecrets: result.BackendSecrets, configMaps: result.ConfigMaps}
 	if in, isIngress := object.(*snapshot.Ingress); isIngress {
@@ -265,6 +269,8 @@ func (v *Validator) fetchUnwatched(
 	if v.config.Lookup == nil {
 		return nil
 	}
+	// fetch looks up those keys that are not in `watched`, which is sorted. It adds each object that it finds to a copy of the snapshot. That
+	// copy replaces `objects`, so that further objects are added to it, and becomes the result withFetched.
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
 		if slices.Equal(keys, watched) { // the usual case: the change references nothing new
 			return

@@ -24,7 +24,7 @@ import (
 // DefaultPrefix is the prefix of ingress-nginx's annotations, without the "/".
 const DefaultPrefix = "nginx.ingress.kubernetes.io"
 
-// ServicePrefix is the prefix of a Service's annotations, without the "/". It is not configurable.
+// ServicePrefix is the prefix of headgate's own annotations, without the "/". Most of them are for Services. It is not configurable.
 const ServicePrefix = "headgate.io"
 
 // IngressClass is the annotation that names a class on Ingresses older than spec.ingressClassName. It has
@@ -56,12 +56,12 @@ const (
 // Annotation declares an annotation that is parsed directly into Values.
 type Annotation = Of[Values]
 
-// Of declares an annotation that is parsed into a value of type S. Other packages read it as "annotations.Of[S]": a filter such as
-// CORS uses its own settings type as S.
+// Of declares an annotation that is parsed into a value of type S. The name is meant to be read with its package, as in
+// annotations.Of[settings]. A filter such as CORS uses its own settings type as S.
 type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
-	Values  string // the allowed values, with unit and range
+	Values  string // the allowed values, with unit and range; a text for the manual, unrelated to the type Values
 	Default string // the behaviour without the annotation
 	Example string // a value that parses
 	Risk    Risk
@@ -69,8 +69,8 @@ type Of[S any] struct {
 	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
 	// it is derived from filter.Kind.Access.
 	RestrictsAccess bool
-	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
-	// or if its own value is empty.
+	// Needs names another annotation without which this one is ignored. For example, auth-secret needs auth-type. An annotation with Needs is
+	// also ignored if its own value is empty.
 	Needs string
 	// ImpliesRestriction makes the paths fail closed if the annotation in Needs is missing. For example, an Ingress with auth-secret
 	// but no auth-type was clearly meant to require a password, so merely ignoring auth-secret would expose it.
@@ -139,7 +139,8 @@ func ServiceAnnotations() []Annotation {
 
 // Values are the parsed annotations of one object. The zero value means that none is set.
 type Values struct {
-	// RewriteTarget is empty when it is not set. RewriteURL is set instead for a URL with variables.
+	// RewriteTarget is the value of rewrite-target, and is empty if that is not set. If the value is a URL with variables, it is stored in
+	// RewriteURL instead.
 	RewriteTarget claim.Rewrite
 	RewriteURL    model.Template
 	UseRegex      bool
@@ -163,7 +164,7 @@ type Values struct {
 	Families map[reflect.Type]any
 }
 
-// proxying returns v.Proxying for modification, and allocates it if necessary. The next methods do the same for other fields.
+// proxying returns v.Proxying for modification, and allocates it if necessary. balancing and ensurePeerTLS do the same for other fields.
 func (v *Values) proxying() *claim.Proxying {
 	if v.Proxying == nil {
 		v.Proxying = &claim.Proxying{}
@@ -178,10 +179,12 @@ func (v *Values) balancing() *claim.Balancing {
 	return v.Balancing
 }
 
+// sourceRanges returns v.SourceRanges for modification. It replaces the field with a copy first, because the field may point to the
+// administrator's default lists, which all objects share.
 func (v *Values) sourceRanges() *SourceRanges {
 	var ranges SourceRanges
 	if v.SourceRanges != nil {
-		ranges = *v.SourceRanges // copy, because all objects share the default lists
+		ranges = *v.SourceRanges
 	}
 	v.SourceRanges = &ranges
 	return v.SourceRanges
@@ -206,8 +209,9 @@ type Reader struct {
 	unknownConsequence string                // the end of the message about an unknown annotation
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
 	misplaced     map[string]struct{}
-	adminDefaults preset // the administrator's defaults
-	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
+	adminDefaults preset // the values that the administrator has configured for annotations that an object does not set
+	// headgateReader knows the names of headgate's own Ingress annotations, such as headgate.io/deny-paths. It parses nothing, and only serves
+	// to report misspellings of them. It is nil unless this Reader is for Ingresses.
 	headgateReader *Reader
 }
 
@@ -246,7 +250,7 @@ func (r *Reader) Knows(name string) bool { return r.annotationsByName[name].Name
 // Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
 // of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
 func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
-	values := r.defaults()
+	values := r.defaults() // start from the administrator's defaults
 	var faults []Fault
 	for fullName := range annotations {
 		if r.isParsedElsewhere(fullName) {
@@ -266,7 +270,7 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 
 // isParsedElsewhere reports whether Read must skip an annotation. That applies to:
 //   - the annotations that headgate offers in place of raw nginx snippets, such as headgate.io/deny-paths;
-//   - ignore-foreign-access-control, by which an author accepts that headgate does not enforce the policies of other products;
+//   - ignore-foreign-access-control, which confirms that headgate may ignore the access policies of other products;
 //   - on an Ingress, the annotations for ACME and for policies.
 func (r *Reader) isParsedElsewhere(fullName string) bool {
 	if r.isSnippetReplacement(fullName) || fullName == snapshot.IgnoreForeignAnnotation {
@@ -281,7 +285,7 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 	name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 	annotation, isKnown := r.annotationsByName[name]
 	if !isKnown || !hasPrefix {
-		// An unknown annotation is a fault unless it belongs to another product.
+		// unknownFault reports the annotation as unknown, unless it belongs to another product.
 		return r.unknownFault(fullName, annotations)
 	}
 	value := annotations[fullName]
@@ -368,8 +372,11 @@ func combinationFault(annotation Annotation, fullName string, values *Values, ea
 // AccessFingerprint returns a text that changes whenever an annotation that restricts access changes, or "" if there are none.
 //
 // After an invalid edit, headgate normally keeps serving the last good version of an Ingress. But suppose that the edit has also added
-// auth-url: the old version would let in clients that the author wants to keep out. So it is only served if the fingerprints are equal.
-// The lists of client IPs are left out, because the old version can be limited to the clients that both versions allow.
+// auth-url: the old version would let in clients that the author wants to keep out. So the old version is only served if both versions have
+// the same fingerprint.
+//
+// The lists of client IPs are not part of the fingerprint. If they have changed, the old version can still be served, limited to the
+// clients that both versions allow.
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {

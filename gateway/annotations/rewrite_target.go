@@ -32,8 +32,13 @@ func rewriteTarget() Annotation {
 		Default: "the path stays",
 		Example: "/$2",
 		Risk:    Medium,
-		Scope:   Host,
+		Scope:   Host, // It implies use-regex, which affects all paths of the host.
 		Parse: func(value string, into *Values) error {
+			// The value is one of three things:
+			//   - A URL with variables, such as "https://$host/new". It becomes the template RewriteURL, and clients are redirected.
+			//   - A URL without variables, such as "https://shop.example.com/$1". Clients are redirected too.
+			//   - A path, such as "/$2".
+			// The last two become RewriteTarget. They may contain capture groups, but the code below rejects any other "$".
 			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
 				return parseRewriteURL(value, into)
 			}
@@ -53,8 +58,9 @@ func rewriteTarget() Annotation {
 var (
 	// namedVariable matches a variable such as $host, but not a capture group such as $1.
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
-	// urlWithVariables matches a URL such as "$scheme://www.$host:8443$request_uri". The text after the host must begin with "/",
-	// so that a crafted link cannot extend the hostname and redirect to another site.
+	// urlWithVariables matches the URLs in which variables are allowed, such as "$scheme://www.$host:8443$request_uri". It also matches a URL
+	// that has none. The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another
+	// site.
 	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://` +
 		`([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+` + // the hostname
 		`(:[0-9]+)?` + // the port
@@ -63,8 +69,8 @@ var (
 	queryVariable = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
-// parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended unless the URL ends in "?".
-// Unlike nginx, it is not appended if a variable in the URL already contains the query.
+// parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended to the URL, unless the URL ends in "?".
+// Unlike in nginx, the query is not appended a second time if a variable such as $request_uri already contains it.
 func parseRewriteURL(value string, into *Values) error {
 	value, dropsQuery := strings.CutSuffix(value, "?")
 	location, err := model.ParseTemplate(value, model.Captures()...) // also allows $1 to $9

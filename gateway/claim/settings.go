@@ -11,7 +11,7 @@ import (
 // As in nginx, a "peer" is one server of a backend.
 type Settings struct {
 	NoAccessLog bool
-	Trace       *model.RouteTrace
+	Trace       *model.RouteTrace // the route's own settings for distributed tracing
 	// PeerHost is the Host header for the backend. It is empty when it is not set.
 	PeerHost PeerHost
 	// FastCGIIndex is nginx's fastcgi_index, such as "index.php". It is "" when it is not set.
@@ -22,11 +22,14 @@ type Settings struct {
 	Proxying  *Proxying
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
-	Delivery  *model.Delivery // TLS, timeouts, retries and sticky sessions that Lua code enforces
-	// NoIdleTimeout lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
+	// Delivery holds the TLS settings, deadlines, retries and sticky sessions of a Gateway API rule. Lua code enforces them. Proxying and
+	// PeerTLS cover similar topics, but in the terms of nginx's directives and ingress-nginx's annotations.
+	Delivery *model.Delivery
+	// NoIdleTimeout is set if a Gateway API rule has timeouts of its own, which are in Delivery. They replace the proxy's idle timeout.
 	NoIdleTimeout bool
-	// OwnBuffering is set if the object itself has set Proxying.RequestBuffering, and OwnBuffers if it has set the response buffers.
-	// Otherwise the values are defaults from the configuration, which a policy may override.
+	// Proxying may hold a value from an annotation of the Ingress, or a default from the configuration. A policy may override only a default,
+	// so these flags mark the values that come from annotations. OwnBuffering is for the buffering of requests (RequestBuffering), and
+	// OwnBuffers is for the size and number of the response buffers.
 	OwnBuffering, OwnBuffers bool
 }
 
@@ -51,7 +54,7 @@ type Proxying struct {
 }
 
 // Balancing configures load balancing and health checking for the endpoints of a Service. A zero or nil field is not set.
-// A route can set the fields from Algorithm to ServiceUpstream. A Service can set all fields except Hash and Cookie.
+// A route can set only the first group of fields, from Algorithm to ServiceUpstream. A Service can set all fields except Hash and Cookie.
 type Balancing struct {
 	Algorithm       model.Algorithm  `json:"Algorithm,omitzero"`
 	Hash            []model.HashPart `json:"Hash,omitzero"`
@@ -84,7 +87,7 @@ const (
 	HomeCluster ClusterScope = "home"
 )
 
-// PeerTLS configures TLS from the proxy to a backend. As in ingress-nginx, it takes effect only if Secret is set.
+// PeerTLS configures TLS from the proxy to a backend. It is ignored unless Secret or WithoutSecret is set.
 type PeerTLS struct {
 	SecretNamespace string // "" for the namespace of the object that has these settings
 	Secret          string
@@ -94,9 +97,10 @@ type PeerTLS struct {
 	ServerName      bool           // send Name as SNI
 	Protocols       []string
 	Ciphers         string // validated by model.ParseCiphers; "": not set
-	// WithoutSecret makes the settings take effect even without a Secret.
+	// WithoutSecret is set if the settings come from an nginx snippet, such as proxy_ssl_name. As in ingress-nginx, a snippet works without a
+	// Secret, while the proxy-ssl-… annotations do not.
 	WithoutSecret bool
-	// NameOfHost replaces Name with the hostname of each routing rule, such as shop.example.com.
+	// NameOfHost is set if the name to verify is not Name, but the hostname of each routing rule, such as shop.example.com.
 	NameOfHost bool
 }
 

@@ -52,11 +52,12 @@ func OfService(s *snapshot.Service) []Finding {
 	foreignAnnotations := s.ForeignAnnotations
 	// A draft is a newer but invalid version of the Service. Include its annotations, so that a new restriction is not missed.
 	if draft, has := s.Draft.(*snapshot.Service); has {
-		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // a copy that is never nil
+		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // like maps.Clone, but the copy of a nil map is not nil
 		maps.Copy(foreignAnnotations, draft.ForeignAnnotations)
 	}
 	for name, value := range foreignAnnotations {
 		for _, product := range snapshot.Products() {
+			// product.ServiceAnnotations lists the product's annotations that restrict access to a Service.
 			if product.ListsAnnotation(product.ServiceAnnotations, name) && !allowsEveryone(name, value) {
 				findings = append(findings, Finding{
 					Target: claim.Key{Kind: "Service", Key: s.Key}, Description: describeAnnotation(name, product.Name), Annotation: name, Value: value,
@@ -80,15 +81,17 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	// The headgate.io annotations that replace common nginx snippets work only on Ingresses.
+	// headgate has annotations of its own (with snippet.TypedPrefix) that replace common nginx snippets. They work only on Ingresses. On
+	// another kind of object, such an annotation is not enforced, so it is a finding if it would restrict access.
 	isMisplacedOwnAnnotation := strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress"
 	if isMisplacedOwnAnnotation && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// headgate implements ingress-nginx's annotations, possibly under a custom prefix. The product's lists have the standard prefix,
-		// so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
+		// On Ingresses, headgate enforces the annotations of ingress-nginx, possibly under a custom prefix such as example.com. The product's
+		// lists have the standard prefix, so example.com/auth-url must be looked up as nginx.ingress.kubernetes.io/auth-url. An annotation under
+		// any other prefix than the configured one is not enforced.
 		canonicalName := name
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
 		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
@@ -105,9 +108,10 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
-		if limitsExposure && selectsPublicEndpoint(value) {
+		if limitsExposure && selectsPublicEndpoint(value) { // The annotation could make the backend private, but this value does not.
 			return Finding{}, false
 		}
+		// By default, the Effect of a finding is FailsClosed. The two milder effects below only cause a warning.
 		f := Finding{Description: describeAnnotation(name, product.Name)}
 		if limitsExposure {
 			f.Effect = MayExpose
@@ -119,11 +123,13 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	return Finding{}, false
 }
 
-// hasEnforcedEquivalent reports whether the Ingress has the same annotation and value under the prefix that headgate implements.
-// Helm charts that support several ingress controllers write such duplicates, for example the same allow-list for HAProxy and nginx.
+// hasEnforcedEquivalent reports whether another product's annotation is redundant, because the Ingress has the same annotation and value
+// under the prefix that headgate implements. Helm charts that support several ingress controllers write such duplicates, for example the
+// same allow-list for HAProxy and nginx.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
-	// Products have different names for an IP allow-list. Compare with headgate's current name, or else with its older name.
+	// Products have different names for an IP allow-list. Translate the name to one of the two that headgate accepts, whichever the Ingress
+	// has.
 	if isAllowlist(shortName) {
 		shortName = "allowlist-source-range"
 		if objectAnnotations[r.prefix+shortName] == "" {
@@ -156,7 +162,8 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
-	// A boolean switch is recognized by its name. The suffix "_user" is for Pomerium's allow_any_authenticated_user.
+	// What remains is a boolean switch that is set to false. A switch is recognized by its name. The suffix "_user" is for Pomerium's
+	// allow_any_authenticated_user.
 	isSwitch := strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")
 	return isSwitch && strings.EqualFold(value, "false")
 }
@@ -179,7 +186,8 @@ func asSnippet(name, value string) snippet.Ingress {
 	return snippet.Ingress{Configuration: value}
 }
 
-// snippetRestrictsAccess reports whether nginx snippets restrict access, or contain something that would make the route fail closed.
+// snippetRestrictsAccess reports whether nginx snippets restrict access. It is also true if headgate cannot translate them safely, because
+// a route with them would fail closed.
 func snippetRestrictsAccess(in snippet.Ingress) bool {
 	result := new(snippet.Translator).Translate(in)
 	if result == nil {

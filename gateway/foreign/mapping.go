@@ -34,7 +34,8 @@ type Mappings struct {
 //
 // A Finding has one of two forms:
 //   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
-//   - A foreign policy or filter: Object identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a policy.
+//   - A foreign policy or filter: ForeignObject identifies it, and Target is the object that it applies to. Policy is set only for a
+//     policy, to its "Kind/name".
 //
 // Finding.Section limits a finding to one listener or rule.
 type Mapper struct {
@@ -51,10 +52,14 @@ type TargetAliases struct {
 	Class claim.Key
 }
 
-// Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
-// attach to the findings' object, because the entries that replace the findings do not name that object themselves.
+// Replace applies the mappings to the findings of one object. unresolved has the findings without a mapping, each with advice on how to add
+// one.
+//
+// refs has the EdgePolicies that the caller must attach to the object, in place of the replaced findings. An entry with "targets" or
+// namespaces contributes none, because its policy is attached to those objects anyway. refs comes from the entries that apply wherever the
+// replaced item is referenced, like the example at Mappings.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
-	if !m.ServesForeignObjects {
+	if !m.ServesForeignObjects { // headgate.yaml then replaces nothing, and the messages must not suggest a mapping.
 		return findings, nil
 	}
 	for _, f := range findings {
@@ -74,8 +79,9 @@ func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved [
 	return unresolved, refs
 }
 
-// RequiredMappings lists everything that needs a mapping to resolve the finding: the foreign policy, the objects that the annotation
-// references, or else the annotation itself. The list is never empty.
+// RequiredMappings lists the items that must all have a mapping to resolve the finding. For a foreign policy or filter, that is the object
+// itself. For an annotation that references objects, it is those objects. For any other annotation, it is the annotation with its current
+// value. The list is never empty.
 func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	if f.Annotation == "" {
 		return []claim.Replaced{{Object: f.ForeignObject}}
@@ -93,10 +99,12 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	return list
 }
 
-// replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
-// If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
+// replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. It also returns the policies that the
+// caller must attach for it. There are none if one of the entries already attaches its policy to the finding's object, through its targets
+// or namespaces.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
-	// An object matches by name. An annotation must also have the confirmed hash of its value, unless the entry waives that check.
+	// An object matches by name. An annotation must also have the hash that the administrator has confirmed for its value, unless the entry
+	// has the special fingerprint Unchecked.
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
@@ -111,7 +119,8 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 		if entryCoversFinding(entry, f, aliases) {
 			return nil, true
 		}
-		// The entry does not name the finding's object, but it may apply to every object that references the replaced item.
+		// The entry does not select the finding's object. But an entry with AppliesWhereReferenced follows the references instead: it applies to
+		// each object that uses the replaced item, such as each Ingress with a certain Middleware.
 		if entry.AppliesWhereReferenced && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}
@@ -119,9 +128,12 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 	return refs, len(refs) > 0
 }
 
-// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for Services and foreign policies.
-// Suppose that a foreign policy targets a route, and its replacement simply followed that target. When somebody deletes the foreign
-// policy after the migration, the route would silently lose the replacement too.
+// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for findings on Services, and for
+// foreign policies.
+//
+// For a foreign policy, the reason is that the policy points to the route, and not the other way round. Suppose that its replacement were
+// attached wherever the foreign policy points. When somebody deletes the foreign policy after the migration, the route would silently lose
+// the replacement too.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // entryCoversFinding reports whether an entry attaches its policy to all requests that the finding affects.
@@ -130,7 +142,7 @@ func entryCoversFinding(entry edgepolicy.Default, f *Finding, aliases TargetAlia
 	if entry.AppliesIn(f.Target.Namespace) {
 		return f.Target.Kind == "Ingress" || strings.HasSuffix(f.Target.Kind, "Route")
 	}
-	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
+	// Otherwise one of the entry's targets must name the Gateway's class, the finding's whole object, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
 		if t.Object == aliases.Class {
 			return true

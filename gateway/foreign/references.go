@@ -41,15 +41,16 @@ func ReferredKind(annotation string) string {
 	return ""
 }
 
-// referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order. A finding is an access
-// control annotation of another gateway product, and f.Target is the object that has it.
+// referencedObjects returns the objects that an annotation references in its comma-separated value, in the same order. f describes the
+// annotation, and f.Target is the object that has it. For example, "konghq.com/plugins: auth" on an Ingress in the namespace shop
+// references the KongPlugin shop/auth.
 func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)
 	for name := range strings.SplitSeq(f.Value, ",") {
 		name = strings.TrimSpace(name)
 		switch {
-		case name == "":
+		case name == "": // skip an empty entry
 		case kind == snapshot.KindKongPlugin:
 			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, ":")}))
 		case kind == snapshot.KindNginxPolicy:
@@ -69,8 +70,11 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
-// resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does. A plugin also
-// counts if it is only "mapped", which means that headgate.yaml lists it as replaced.
+// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin in the namespace (local) if it exists,
+// and otherwise the KongClusterPlugin of the same name. If neither exists, it returns local.
+//
+// A plugin also counts as existing if it is "mapped": headgate.yaml lists it as replaced by an EdgePolicy. Users may delete such a plugin
+// after the migration, and the reference must keep its meaning.
 func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
 	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
@@ -83,7 +87,7 @@ func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
 // "a-b-c" may mean a/b-c or a-b/c. The result includes every matching object that exists, or that headgate.yaml lists as replaced.
 func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []claim.Key {
 	name, inCluster := strings.CutSuffix(reference, traefikCRDSuffix)
-	if !inCluster {
+	if !inCluster { // The reference is to something that Traefik defines elsewhere, such as "auth@file", and so has no namespace.
 		if !strings.Contains(reference, "@") {
 			reference += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
 		}
@@ -92,7 +96,8 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	name = normalizeForTraefik(name)
 	existing := m.Objects.byTraefikName[kindAndTraefikName{kind, name}]
 	objects := appendUnique(nil, existing...) // a copy without duplicates
-	// m.Entries are the policies in headgate.yaml. An object that an entry replaces may have been deleted since.
+	// Add the objects that headgate.yaml lists as replaced by an EdgePolicy, because they may have been deleted since. m.Entries holds the
+	// entries of the list "policies" in that file.
 	for _, entry := range m.Entries {
 		for _, r := range entry.Replaces {
 			if r.Object.Kind == kind && r.Object.Namespace != "" && traefikName(r.Object.Key) == name {
@@ -112,6 +117,7 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 	return []claim.Key{{Kind: kind, Key: guess}}
 }
 
+// traefikName returns Traefik's name for an object, such as "shop-auth" for shop/auth.
 func traefikName(key snapshot.Key) string { return normalizeForTraefik(key.Namespace + "-" + key.Name) }
 
 // normalizeForTraefik replaces each run of non-alphanumeric characters with one hyphen.

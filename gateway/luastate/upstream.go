@@ -13,9 +13,8 @@ import (
 //	{"slowStartMs": 5000, "peers": ["10.0.0.1:80", "10.0.0.2:80"], "weights": [3, 1],
 //	 "draining": ["10.0.0.3:80"], "down": ["10.0.0.2:80"]}
 //
-// Peers are flat strings, which decode five times faster than objects. "down" is a subset of "peers" and "draining".
-//
-// The jsonWriter's method positive writes a field only if its number is above zero, and fieldIfNotEmpty only if its string is not empty.
+// Each peer is a string instead of a JSON object, because strings decode five times faster. A peer in "down" is also listed in "peers" or
+// in "draining".
 func encodeUpstream(u *model.Upstream) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -30,10 +29,12 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodePeers(&j, u.Peers)
 		encodePods(&j, u)
 		encodeClusters(&j, u)
-		if u.Reserve { // the draining peers are fallbacks for the only ready peer
+		// With Reserve, the Service's ClusterIP is the only ready peer. The pods are listed as draining, and take over if the ClusterIP fails.
+		if u.Reserve {
 			j.trueField(fieldReserve)
 		}
-		if u.Outside { // some peers may not be pods, so a request could loop back to the gateway
+		// A peer outside the cluster, as with an ExternalName Service, could send a request back to the gateway. The proxy then checks for loops.
+		if u.Outside {
 			j.trueField(fieldOutside)
 		}
 	})
@@ -80,7 +81,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
 		j.fieldIfNotEmpty(fieldCanaryPrefix, c.Mark) // a prefix for the cookie values of a canary
-		j.fieldIfNotEmpty(fieldBackendPort, c.Port)
+		j.fieldIfNotEmpty(fieldBackendPort, c.Port)  // the port's name, on which the cookie values of ingress-nginx depend
 		if c.ChangeOnFailure {
 			j.trueField(fieldChangeOnFailure)
 		}
@@ -182,14 +183,15 @@ func (j *jsonWriter) addresses(peers []model.Peer) {
 	j.array(len(peers), func(i int) { j.text(formatPeer(peers[i].Address)) })
 }
 
-// seconds writes a field of whole seconds, at least 1; nothing for zero.
+// seconds writes a duration as a field in whole seconds. A duration below one second becomes 1, and a duration of 0 is omitted.
 func (j *jsonWriter) seconds(name string, d time.Duration) {
 	if d > 0 {
 		j.field(name).number(max(1, int64(d/time.Second)))
 	}
 }
 
-// milliseconds writes a field of whole milliseconds, at least 1; nothing for zero.
+// milliseconds writes a duration as a field in whole milliseconds. A duration below one millisecond becomes 1, and a duration of 0 is
+// omitted.
 func (j *jsonWriter) milliseconds(name string, d time.Duration) {
 	if d > 0 {
 		j.field(name).number(max(1, d.Milliseconds()))

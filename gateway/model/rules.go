@@ -11,9 +11,9 @@ type Rules struct {
 	Summary []string
 	// RestrictsAccess is set if the rules reject some requests.
 	RestrictsAccess bool
-	// RestrictsAllPaths is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
+	// RestrictsAllPaths is set if one of the Ingress's own rejecting rules is outside of all location blocks, and so can hit any path.
 	RestrictsAllPaths bool
-	// Routes is set if the rules respond to some requests directly, or rewrite their path.
+	// Routes is a flag, not a list. It is set if the rules affect routing: they respond to some requests directly, or rewrite their path.
 	Routes bool
 }
 
@@ -24,8 +24,9 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its
-	// own, and ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
+	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. It is set for an Ingress with auth-url, to behave like
+	// ingress-nginx. That controller generates an add_header in each such location, and in nginx a block with its own add_header inherits
+	// none.
 	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
 	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`
@@ -56,7 +57,8 @@ type Scope struct {
 	Internal bool `json:"internal,omitempty"`
 	// Methods lists the methods of a limit_except block: GET in "limit_except GET { deny all; }".
 	Methods []string `json:"methods,omitempty"`
-	// OtherMethodsAccess holds that block's allow and deny rules. For all other methods, they replace Access.
+	// OtherMethodsAccess holds the allow and deny rules inside the limit_except block. They replace Access for the methods that are not in
+	// Methods.
 	OtherMethodsAccess []AddressRule `json:"otherMethods,omitempty"`
 
 	// The next three lists add to the rules of the outer scope.
@@ -87,7 +89,8 @@ type Location struct {
 	// Match is nginx's location modifier: "" or "^~" for a prefix, "=" for an exact path, "~" for a regex, or "@" for a named error page.
 	Match string `json:"match"`
 	Path  string `json:"path"`
-	// HasProxyPass is set if the location has a proxy_pass. Without it, a request to which no action responds gets 404.
+	// HasProxyPass sends the location's requests to the backend, as proxy_pass does. Without it, a request to which no action responds gets
+	// 404.
 	HasProxyPass bool `json:"proxies,omitempty"`
 	Scope
 }
@@ -122,7 +125,7 @@ type Action struct {
 	Pattern string    `json:"pattern,omitempty"`
 	Equals  *Template `json:"equals,omitempty"`
 	Negated bool      `json:"negated,omitempty"`
-	// Normalized also tests the condition on the decoded path, so that percent-encoding cannot bypass a deny rule.
+	// Normalized is for a DoIf on $request_uri. It also tests the decoded path, so that percent-encoding cannot bypass a deny rule.
 	Normalized bool     `json:"normalized,omitempty"`
 	Then       *Scope   `json:"scope,omitempty"`
 	Status     int      `json:"status,omitempty"`
@@ -150,7 +153,8 @@ type HeaderRule struct {
 
 // AddressRule gives a value, such as "allow" or "deny", to a range of addresses. The first rule that contains an address wins.
 type AddressRule struct {
-	// First and Last are "4" or "6" and the address in hexadecimal, so that they compare as text. 10.0.0.1 is "40a000001".
+	// First and Last are the ends of the range. Each is written as the IP version ("4" or "6") followed by the address in hexadecimal, so that
+	// they compare as text. 10.0.0.1 is "4" + "0a000001".
 	First string `json:"first"`
 	Last  string `json:"last"`
 	Value string `json:"value"`

@@ -16,8 +16,9 @@ import (
 // This file opens no connections. The Planner chooses the targets, a separate prober tries them, and the results come back in
 // p.input.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
 //
-// There are two levels of success. The prober reports a probe as up if the targets respond at all, even with a TCP reset. But a firewall
-// on the way can send a reset too. Only an accepted connection proves that a pod was reached, so the search goes on until there is one.
+// There are two levels of success. The prober reports a probe as up if a target responds at all, even with a TCP reset. But a firewall on
+// the way can send a reset too, so only an accepted connection proves that a pod was reached. Until one is accepted, the Planner keeps
+// changing the targets. That is called searching.
 type probeState struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
@@ -27,8 +28,8 @@ type probeState struct {
 	failed     []netip.AddrPort // the part of the sample that has been tried since the last accepted connection
 	// everAccepted is set once a target has accepted a connection.
 	everAccepted bool
-	// rejected is set by an ICMP rejection, and stays set until the probe is up. The last round alone would not tell, because a node
-	// sends only one ICMP error per second, and the rounds in between time out.
+	// rejected is set when the node rejects a connection with an ICMP error, and stays set until the probe is up. It cannot be read from the
+	// last round alone: a node sends only one ICMP error per second, so the rounds in between just time out.
 	rejected bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly      bool
@@ -56,7 +57,9 @@ func (probe *probeState) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether it is too early to give up on a probe: a target has just accepted, or part of the sample is untried.
+// searching reports whether it is too early to give up on a probe. That is so in two cases:
+//   - A target has just accepted a connection, but the prober does not report the probe as up yet.
+//   - No target has accepted a connection, and part of the sample is untried.
 func (probe *probeState) searching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
@@ -80,12 +83,13 @@ func (p *Planner) stopProbe(probe *probeState) {
 	*probe = probeState{stale: true}
 }
 
-// setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them.
+// setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them. A new key starts the probe afresh.
 func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nodeEndpoint) {
 	if probe.key != key || len(endpoints) == 0 {
 		p.stopProbe(probe)
 	}
-	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
+	// Probes use TCP. So the UDP endpoints are dropped, unless there is no ready TCP endpoint. In that case they are probed by TCP anyway,
+	// because a reset still shows that the pod is reachable.
 	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
 	isReadyTCP := func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining }
 	probe.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
@@ -100,6 +104,8 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	if slices.Equal(oldCandidates, probe.candidates) {
 		return
 	}
+	// If the probe has no result yet, or already reaches pods, keep the targets that are still candidates. setTargets takes only the first few
+	// addresses of its list, so the appended candidates just fill the free places.
 	wasTried := len(probe.result.Attempts) > 0
 	reachesPods := probe.result.Up && probe.everAccepted
 	if !wasTried || reachesPods {
@@ -107,14 +113,16 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 		p.setTargets(probe, append(remainingTargets, probe.candidates...))
 		return
 	}
-	// A new pod may accept connections where the old ones did not, so try the new candidates at once.
+	// The probe has not reached a pod so far. A new pod may accept connections where the old ones did not, so try the new candidates at once.
+	// Only a target that has just accepted a connection goes before them.
 	accepting := intersect(probe.acceptingTargets(), probe.candidates)
 	newCandidates := without(probe.candidates, oldCandidates)
 	p.recheck = append(p.recheck, key)
 	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
-// usualSampleSize is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
+// usualSampleSize is the size of a sample that can be tried in four rounds. A sample is larger only if more namespaces than this have pods
+// on the node.
 const usualSampleSize = 4 * MaxProbeTargets
 
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
@@ -139,13 +147,13 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 		default:
 			list = &rest
 		}
-		if len(*list) < maxPerNode {
+		if len(*list) < maxPerNode { // bounds the number of candidates
 			*list = append(*list, endpoint.address)
 			seenAddresses[endpoint.address] = true
 			seenBackends[endpoint.settings] = true
 		}
 	}
-	// The sample covers all namespaces, and is filled with further backends up to usualSampleSize.
+	// The sample has one endpoint of every namespace, however many there are. Further backends fill it up to usualSampleSize.
 	sampleSize = min(len(onePerNamespace)+len(onePerBackend), usualSampleSize)
 	sampleSize = max(sampleSize, len(onePerNamespace))
 	return slices.Concat(onePerNamespace, onePerBackend, rest), sampleSize
@@ -159,8 +167,9 @@ func (p *Planner) setTargets(probe *probeState, list []netip.AddrPort) {
 			targets = append(targets, a)
 		}
 	}
-	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
-	probesNodePort := strings.HasPrefix(probe.key.Path, string(WayNodePort)) // Path begins with the name of the method
+	// For a NodePort, repeat the first target until the list is full, so that it is tried several times per round. A single failure means
+	// little, because kube-proxy may have chosen a pod on a dead node.
+	probesNodePort := strings.HasPrefix(probe.key.Path, string(WayNodePort)) // Path describes the method, as in "nodeport 192.0.2.11"
 	for probesNodePort && len(targets) > 0 && len(targets) < MaxProbeTargets {
 		targets = append(targets, targets[0])
 	}
@@ -198,8 +207,8 @@ func (p *Planner) evaluateProbe(probe *probeState) State {
 	return Down
 }
 
-// rotateTargets chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
-// interval.
+// rotateTargets chooses new targets after a round in which no target accepted a connection. While part of the sample is untried, the
+// targets change after every round. After that, they change only once per probe interval, and go through all candidates.
 func (p *Planner) rotateTargets(probe *probeState) {
 	sample := probe.candidates[:probe.sampleSize]
 	for _, a := range probe.result.Attempts {
@@ -214,7 +223,8 @@ func (p *Planner) rotateTargets(probe *probeState) {
 	if probe.searching() {
 		untried := without(sample, probe.failed)
 		p.setTargets(probe, append(untried, probe.candidates...))
-		// While a probe is up, the prober waits a whole interval between rounds. That would slow down the search.
+		// While a probe is up, the prober waits a whole interval between rounds. If the probe is up only because of TCP resets, that wait would
+		// slow down the search, so ask for the next round at once.
 		isUpOnlyByResets := probe.result.Up && !probe.everAccepted
 		if isUpOnlyByResets {
 			p.recheck = append(p.recheck, probe.key)

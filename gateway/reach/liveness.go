@@ -12,15 +12,16 @@ import (
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
 //
-// In each IP family, a node's pod addresses form two groups ("paths"), each with its own recurring TCP probe: the addresses to which
-// this host already has exact routes, and those for which headgate may add routes. The node's NodePortStates have a third probe.
+// In each IP family, a node's pod addresses form two groups ("paths"). The host-routed path has the addresses to which this host already
+// has exact routes. The managed path has those for which headgate may add routes. Each path has a recurring TCP probe (path.check), and the
+// node's NodePorts have a third probe.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
 const lossWindow = 5 * time.Second
 
-// referenceNodes is how many ready nodes are watched even without served pods, so that the failure of the only node with pods is
-// not mistaken for the loss of the whole cluster.
+// referenceNodes is how many ready nodes of each cluster are watched even if they have no endpoints. Suppose that only one node has
+// endpoints, and that it fails. If no other node were watched, all known nodes would be lost, and the planner would freeze.
 const referenceNodes = 5
 
 // addressesToWatch lists the node addresses whose neighbour state must be monitored.
@@ -63,10 +64,11 @@ func (p *Planner) readNeighbours(n *node) {
 			alive = true
 			n.hasAnsweredARP = true
 		}
+		// A node that has never answered ARP, but whose pods respond anyway, only seems to be on this link. Its silence means nothing.
 		if state == NeighbourDead && !n.hasAnsweredARP && p.answersOverExistingRoutes(n) {
-			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
+			state = NeighbourUnknown
 		}
-		// The node may be back, so forget that its pods were down, and let the probes decide again.
+		// The node was silent until now, and may be back. So forget that its pods were down, and let the probes decide again.
 		if n.ignoresARP[f] && state != NeighbourDead {
 			n.hostRoutedPath(f).state = Pending
 			n.managedPath(f).state = Pending
@@ -117,7 +119,7 @@ func (p *Planner) liveness(n *node) State {
 	switch {
 	case anyUp:
 		return Up
-	case anyDown && !anyPending && n.lastGood != nil: // only a node that has worked before can be lost
+	case anyDown && !anyPending && n.lastGood != nil: // lastGood is set once the node has worked, and only such a node can be lost
 		return Down
 	}
 	return Pending
@@ -136,11 +138,11 @@ func (n *node) recordLiveness(liveness State, now time.Time) {
 }
 
 // updateFreeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
-// ready do not count. With several clusters, every cluster in use must have lost a majority, because otherwise the healthy clusters
-// take over.
+// ready do not count. With several clusters, the planner freezes only if every cluster that can get traffic (inUse) has lost a majority of
+// its nodes. If one cluster is still healthy, it takes over the traffic instead.
 func (p *Planner) updateFreeze() {
 	lost, counted := 0, 0
-	lostMinusLive := map[*cluster]int{}
+	lostMinusLive := map[*cluster]int{} // positive if a cluster has lost the majority of its nodes
 	for _, n := range p.nodeList {
 		state := p.liveness(n)
 		n.recordLiveness(state, p.input.Now)
@@ -155,7 +157,7 @@ func (p *Planner) updateFreeze() {
 		}
 	}
 	margins := slices.Collect(maps.Values(lostMinusLive))
-	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0
+	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0 // The first test also ensures that margins is not empty.
 	if !majorityLostInAllClusters || p.networkPolicyMayExplainLoss() {
 		p.freezeReason = ""
 		return
@@ -190,12 +192,13 @@ func (p *Planner) networkPolicyMayExplainLoss() bool {
 // Frozen reports whether most nodes are lost at once, which is probably a fault of this host.
 func (p *Planner) Frozen() bool { return p.freezeReason != "" }
 
+// anyUp reports whether any NodePort or pod prefix of the node is reachable.
 func (s *NodeState) anyUp() bool {
 	return slices.Contains(s.NodePortStates[:], Up) || slices.ContainsFunc(s.Pods, func(prefix PrefixState) bool { return prefix.State == Up })
 }
 
-// keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze.
-// A node that died before the mass failure does not.
+// keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze. That applies only to the nodes that were
+// lost in the mass failure, and not to a node that had died earlier.
 func (p *Planner) keepsLastGoodState(n *node) bool {
 	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
 		return false
@@ -215,11 +218,13 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 	return n.state
 }
 
-// unreachablePrefixes lists the addresses whose stalled connections should be aborted.
+// unreachablePrefixes lists the addresses of pods and nodes that have stopped responding. The VIP process aborts the stalled connections to
+// them, so that the proxy can try another endpoint.
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		// If a node has never worked, failing probes are no news. Only ARP or NDP then proves that it is gone.
+		// Skip a node that has never worked, because its failing probes do not show that anything has broken. The exception is a node that ARP or
+		// NDP shows to be dead.
 		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
 		if neverWorkedAndNotDead || p.keepsLastGoodState(n) {
 			continue

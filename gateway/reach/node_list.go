@@ -8,12 +8,12 @@ import (
 	"headgate/internal/sorted"
 )
 
-// listedNode is a Node of the newest snapshot. Nodes of the home cluster (the cluster that defines the routes) keep their names. Other
-// nodes get their cluster's name as a prefix, as in "green/n1".
+// listedNode is a Node of the newest snapshot. With several clusters, the home cluster is the one that has the Ingresses and HTTPRoutes.
+// Its nodes keep their names. The nodes of other clusters get their cluster's name as a prefix, as in "green/n1".
 type listedNode struct {
 	object    *snapshot.Node
 	cluster   *cluster
-	probeName string // identifies the node in probes; unlike its name, it does not depend on which cluster is the home
+	probeName string // identifies the node in probes; with several clusters it always has the prefix, even in the home cluster
 }
 
 func nodesOf(clusters []*cluster) []listedNode {
@@ -31,28 +31,29 @@ func nodesOf(clusters []*cluster) []listedNode {
 	return all
 }
 
-// syncNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
-// The Planner decides how this host reaches the pods of each node, so a node's state consists of its endpoints, IP routes and probe
-// results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
+// syncNodes updates the planner's nodes from the Node objects of the clusters. A node that still exists keeps its state: its endpoints, IP
+// routes and probe results. p.nodes holds the nodes by name, and p.nodeList holds the same nodes in the snapshot's order.
 func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
-	old := p.nodes
+	// Start with all known nodes in unmatchedNodes, and take out those that are still listed. p.nodes first gets only the new nodes.
+	unmatchedNodes := p.nodes
 	p.nodes = map[string]*node{}
 	p.nodeList = make([]*node, len(all))
 	for i, listed := range all {
 		name := listed.object.Name
-		n := old[name]
+		n := unmatchedNodes[name]
 		if n == nil {
 			n = newNode(listed.probeName)
 			p.nodes[name] = n
 		}
-		delete(old, name)
+		delete(unmatchedNodes, name)
 		n.object = listed.object
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	// The new nodes need their endpoints. addEndpoints skips nodes that are not in p.nodes, so the existing nodes are put back afterwards.
+	// The known nodes already have their endpoints, but the new nodes do not. addEndpoints skips the endpoints of nodes that are not in
+	// p.nodes. So call it now, while that map has only the new nodes, and add the known nodes afterwards.
 	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
@@ -61,8 +62,8 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 	for _, n := range p.nodeList {
 		p.nodes[n.object.Name] = n
 	}
-	// Only the deleted nodes are left in old. Reset the connections to their pods if they are dead, and let their routes drain.
-	for _, n := range old {
+	// Only the deleted nodes are left in unmatchedNodes. Reset the connections to their pods if they are dead, and let their routes drain.
+	for _, n := range unmatchedNodes {
 		p.abandonDeletedNode(n)
 		p.releaseRoutes(n)
 	}
@@ -99,8 +100,9 @@ func (p *Planner) followRenames(all []listedNode) {
 	if !slices.ContainsFunc(p.nodeList, renamed) {
 		return
 	}
-	p.updateBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
-	// Index the nodes by their new names.
+	// The endpoints refer to the old node names. Passing an empty list drops them all, and Plan adds them again after this step.
+	p.updateBackends(sorted.List[*Backend]{})
+	// Index the nodes by their new names. A node that no longer exists, or whose new name is taken, is dropped.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {
 		if name, stillExists := nameByMachine[machineOf(n.object)]; stillExists && p.nodes[name] == nil {

@@ -70,19 +70,19 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		p.readClusterNodes(c)
 	}
-	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. Resolve
-	// overlapping pod networks, and keep the nodes of the other clusters from claiming the home cluster's pod addresses.
+	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. If two clusters
+	// have the same pod network, separateClusters drops the blocks of the one that joined later.
 	p.separateClusters(clusters)
-	p.home = clusters[0]
+	p.home = clusters[0] // in case no cluster is marked as the home
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
 		p.home = clusters[at]
 	}
-	p.dropNodesInHomeBlocks()
-	p.updateOtherNodes()
+	p.dropNodesInHomeBlocks() // disables the nodes of other clusters whose own address lies in a block of the home cluster
+	p.updateOtherNodes()      // records which node addresses belong to the other clusters
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
-	// Accept the blocks to which a route is safe.
+	// Keep only the blocks to which a route is safe. The guard knows the addresses that no route may divert.
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
@@ -114,7 +114,9 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		if n.cluster != c {
 			continue
 		}
-		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/") // nodes of additional clusters have a prefix, as in "green/n1"
+		// In an additional cluster, the planner's name of a node has a prefix, as in "green/n1". The CNI's objects use the plain name.
+		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
+		// The CNI decides where a node's blocks are recorded. n.blocksFrom names that place, for messages.
 		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
 			n.podCIDRs = cilium[name].PodCIDRs
@@ -134,8 +136,8 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		before := n.accessByFamily
 		p.pickNodeAddresses(n, cilium[name].InternalIPs)
 		for f := range familyCount {
-			// After a route has failed, the planner waits before it tries again. If the route has changed, for example because the user has
-			// corrected reach.vxlanPort, end that wait.
+			// If headgate's route to the node has not helped, the planner waits until nextTrial before it tries that route again. End the wait if
+			// the route would now be different, for example because the user has corrected reach.vxlanPort.
 			if n.accessByFamily[f].podRouteTemplate != before[f].podRouteTemplate {
 				n.managedPath(f).nextTrial = time.Time{}
 			}
@@ -143,11 +145,12 @@ func (p *Planner) readClusterNodes(c *cluster) {
 	}
 }
 
-// pickNodeAddresses picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or
-// probes.
+// pickNodeAddresses chooses the addresses by which this host reaches a node. If the node has no usable address, it sets n.ignoreReason. The
+// endpoints of such an "ignored" node are used without routes or probes.
 func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	object := n.object
-	// Each CNI records a node's addresses in its own place. The caller passes Cilium's.
+	// Each CNI records a node's addresses in its own place. cniAddresses arrives with Cilium's addresses, if there are any. The other CNIs
+	// record theirs in the Node object.
 	switch {
 	case object.Flannel != nil:
 		cniAddresses = []netip.Addr{object.Flannel.IPv4.PublicIP, object.Flannel.IPv6.PublicIP}
@@ -162,12 +165,13 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	var usable []netip.Addr
 	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
-		denial := p.input.Deny.whyNodeRefused(a)
+		denial := p.input.Deny.whyNodeRefused(a) // Allowed, or the reason for the refusal; Own means an address of this host
 		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		}
-		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
+		// A node cannot be the next hop for a block that contains the node's own address. An oversized block, such as 0.0.0.0/0, must not make
+		// the address unusable, because assignBlocks refuses that block anyway.
 		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
 		switch {
 		case denial != Allowed:
@@ -200,7 +204,8 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			continue
 		}
 		_, entry := p.hostRoutes.find(singleIPPrefix(a))
-		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses.
+		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses. The
+		// assignment repeats until such an address is found. If there is none, the last address stays.
 		if !access.routeToNode.usable() {
 			access.address = a
 			access.routeToNode = entry
@@ -211,6 +216,7 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			access.podRouteTemplate = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
 		}
 	}
+	// If no route to the pods is possible, say why. If none of these cases applies, the template from the loop above stands.
 	switch {
 	case !p.input.Options.MayAddRoutes:
 		access.podRouteTemplate = Route{}
@@ -251,13 +257,13 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	}, ""
 }
 
-// connectedPodNetworks returns the connected networks that are really the cluster's pod network. They exist only if this host is itself
-// a node. For example, its block is 10.244.1.0/24, and its CNI gives it the address 10.244.1.1/16. The connected network 10.244.0.0/16
-// then already leads to the blocks of all other nodes.
+// connectedPodNetworks returns the host's connected networks that are in fact the cluster's pod network. The host has such a network only
+// if it is itself a node. For example, the host's own block is 10.244.1.0/24, and its CNI gives it the address 10.244.1.1/16. The connected
+// network 10.244.0.0/16 then already leads to the blocks of all other nodes.
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
-		// pickNodeAddresses marks the host's own node as ignored, so look only at ignored nodes.
+		// Look for the node that is this host. pickNodeAddresses has marked that node as ignored, so skip all nodes that are not.
 		if n.ignoreReason == "" {
 			continue
 		}
@@ -279,7 +285,7 @@ func (p *Planner) assignBlocks() {
 	podNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
 		claimed := n.podCIDRs
-		n.podCIDRs = nil
+		n.podCIDRs = nil          // the loop below puts the accepted blocks back
 		if n.ignoreReason != "" { // an ignored node needs no routes
 			continue
 		}
@@ -290,7 +296,7 @@ func (p *Planner) assignBlocks() {
 				p.nodesByBlock.add(block, n)
 				continue
 			}
-			// Do not report the refusal if the host needs no route from headgate, because it reaches the block anyway.
+			// Report the refusal only if it matters. It does not if headgate adds no routes at all, or if the host reaches the block anyway.
 			_, entry := p.hostRoutes.find(block)
 			connectedToPodNetwork := podNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count

@@ -21,13 +21,15 @@ func (p FieldPaths) List() []string {
 	return strings.Split(string(p), "\n")
 }
 
-// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. It stands for the whole spec.
+// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. Any of the unlisted fields may restrict
+// access, so the translation of the object treats this entry as such a field.
 const TooManyUnknown = "spec"
 
 const (
 	// unknownPerPass is the number of unknown fields after which sigs.k8s.io/json stops reporting them.
 	unknownPerPass = 100
-	maxPasses      = 32
+	// maxPasses limits how often unknownInSpec decodes one object.
+	maxPasses = 32
 )
 
 // DecodeStrictly decodes JSON as the API server does with fieldValidation=Strict, and returns an error for each unknown or duplicate
@@ -92,8 +94,9 @@ func (k Kind) decodeInto(raw []byte, apiObject any) (unknown []string, err error
 	return k.unknownInSpec(raw)
 }
 
-// unknownInSpec lists all unknown fields of a spec. The decoder reports only 100 per pass, so the reported fields are removed and the
-// spec is decoded again. Otherwise, a harmless new field in every match of a large route could hide an unknown filter.
+// unknownInSpec lists all unknown fields of a spec. The list must be complete, because a route fails closed if an unknown field may
+// restrict access. The decoder reports only 100 fields at a time, and a harmless new field in every match of a large route could use them
+// all up. So unknownInSpec removes the reported fields, and decodes the spec again.
 func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	var object map[string]any
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
@@ -101,7 +104,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	}
 	object = map[string]any{"spec": object["spec"]}
 	renameSessionFields(object) // from their names in Gateway API 1.7 to those in 1.6
-	// An empty `filters` field has no effect, so it is not reported even where headgate knows no such field.
+	// Remove each empty field `filters`. It has no effect, so it should not be reported even in a place where headgate knows no such field.
 	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
 
 	var unknown []string

@@ -22,21 +22,23 @@ type translateFunc func(block, directive) error
 // directiveKind describes directives that are translated in the same way.
 type directiveKind struct {
 	names            string // separated by spaces
-	usage            string // the syntax for error messages; it ends in "}" for a block
+	usage            string // the arguments, for error messages; a final "}" also marks a directive that needs a block
 	minArgs, maxArgs int
 	levels           level  // the contexts in which it is allowed
 	difference       string // how its behaviour differs from ingress-nginx
 	translate        translateFunc
 }
 
+// skipDirective is the translateFunc of directives that need no translation.
 func skipDirective(block, directive) error { return nil }
 
 // requestKinds lists the directives that act on requests.
 //
-// The sets of contexts are:
+// The values of levels are sets of nginx contexts. Besides single contexts such as inServer, these occur:
 //   - inConfigSnippet: the top level of the annotation configuration-snippet
 //   - inBlocks: http, server, inConfigSnippet and location
 //   - inScript: server, inConfigSnippet, location and if, where nginx allows set, return and rewrite
+//   - anywhere: inBlocks and if
 func requestKinds() []directiveKind {
 	const inLocations = inConfigSnippet | inLocation
 	return []directiveKind{
@@ -116,8 +118,8 @@ func requestKinds() []directiveKind {
 	}
 }
 
-// responseKinds lists the directives that act on responses. routeWide marks a directive that applies to a whole route, and is
-// therefore rejected inside a location or an if.
+// responseKinds lists the directives that act on responses. routeWide wraps the translation of a directive that applies to a whole route,
+// and rejects that directive inside a location or an if, even if levels allows it there.
 func responseKinds() []directiveKind {
 	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows, and set stores its value.
 	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
@@ -234,6 +236,7 @@ func translatedKinds() []directiveKind {
 	return slices.Concat(requestKinds(), responseKinds(), settingKinds())
 }
 
+// kindsByName returns the directiveKind for the name of each accepted directive.
 var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:gochecknoglobals // never changed, and needed for every snippet
 	byName := map[string]directiveKind{}
 	for _, k := range append(translatedKinds(), ineffectiveKind()) {
@@ -244,8 +247,8 @@ var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:goch
 	return byName
 })
 
-// unsupportedDirective holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that
-// the route is safe to serve without the directive.
+// unsupportedDirective holds the advice for some unsupported directives. names lists them, separated by spaces, and may have wildcards. why
+// is the error to report. A harmlessError says that the directive cannot affect access control, so the route is safe to serve without it.
 type unsupportedDirective struct {
 	names string
 	why   error

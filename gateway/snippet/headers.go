@@ -38,10 +38,11 @@ var (
 
 // headerRule validates a header's name and value. A rule with an empty value removes the header.
 //
-// If only the variables in the value are invalid, it returns the error together with a rule that has the name. Callers still add such
-// a rule for a request header. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User of the client.
+// If the name is valid but a variable in the value is not, it returns both an error and a rule that removes the header. For a request
+// header, callers must still add that rule. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User that
+// the client sent.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
-	b.headerCount++
+	b.headerCount++ // this takes effect although b is a copy: the field is in the embedded *translation, which all blocks share
 	if b.headerCount > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
@@ -58,7 +59,8 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 
 // addBackendHeaderRule adds a rule that edits a header on its way to the backend, after authentication, as proxy_set_header does.
 func (b block) addBackendHeaderRule(rule model.HeaderRule) {
-	// nginx.conf itself sets some headers, such as Host. A rule can change such a header only through an nginx variable.
+	// nginx.conf itself sets some headers, such as Host. A rule can change one of them only through an nginx variable. For all other headers,
+	// Variable is "".
 	rule.Variable = model.HeaderVariable(rule.Name)
 	if rule.Variable != "" {
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
@@ -99,7 +101,7 @@ func (b block) proxySetHeader(d directive) error {
 			return nil
 		}
 	}
-	atHTTPOrServerLevel := b.level < inConfigSnippet
+	atHTTPOrServerLevel := b.level < inConfigSnippet // The levels are ordered from the outermost block inwards.
 	if atHTTPOrServerLevel {
 		return warningError("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
@@ -108,7 +110,8 @@ func (b block) proxySetHeader(d directive) error {
 		b.addBackendHeaderRule(rule)
 		return nil
 	}
-	// Remove the client's header, as headerRule explains. That is unnecessary for a header that nginx.conf overwrites anyway.
+	// If only the value is invalid, rule removes the header. Add it anyway, so that the client's own value does not reach the backend. A
+	// header that nginx.conf sets (it has a HeaderVariable) does not need that, because nginx.conf overwrites the client's value.
 	onlyValueInvalid := rule.Name != ""
 	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
 		b.addBackendHeaderRule(rule)
@@ -149,8 +152,8 @@ func displayHeader(rule model.HeaderRule) string {
 	return rule.Name + ": " + value
 }
 
-// parseHeadersMoreOptions reads the options of the module headers-more, and returns the other arguments.
-// For example, `-s "404 500" -t text/html "X-A: b"` limits the line "X-A: b" to two statuses and one media type.
+// parseHeadersMoreOptions reads the options of the module headers-more into a rule that has no name or value yet. It returns the other
+// arguments as lines. For example, `-s "404 500" -t text/html "X-A: b"` limits the line "X-A: b" to two statuses and one media type.
 func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
 	for ; len(args) > 0; args = args[1:] {
 		switch arg := args[0]; {
@@ -174,7 +177,7 @@ func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []s
 			lines = append(lines, arg)
 		}
 	}
-	const maxTypeBytes = 8 * maxListItems
+	const maxTypeBytes = 8 * maxListItems // the total length of all media types
 	itemCount := len(options.Statuses) + len(options.Types)
 	typeBytes := len(strings.Join(options.Types, ""))
 	if itemCount > maxListItems || typeBytes > maxTypeBytes {
@@ -220,8 +223,8 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 	rule.Value = validated.Value
 
 	isRequestHeader := strings.Contains(directiveName, "input")
-	if isRequestHeader && validated.Name != "" {
-		b.addClientHeaderRule(rule) // even if its value is invalid, as headerRule explains
+	if isRequestHeader && validated.Name != "" { // headerRule returns the name only if it is valid
+		b.addClientHeaderRule(rule) // If the value is invalid, the rule removes the client's header.
 		return err
 	}
 	if err != nil {
@@ -236,6 +239,7 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 	return nil
 }
 
+// hideHeader translates `proxy_hide_header NAME`.
 func (b block) hideHeader(d directive) error {
 	if strings.EqualFold(d.Args[0], "Upgrade") {
 		return harmlessError("WebSockets need header Upgrade; remove the directive")
@@ -251,14 +255,15 @@ func (b block) hideHeader(d directive) error {
 // passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
-		// Copy the backend's header to the response, as more_set_headers would.
+		// Translate this as `more_set_headers "Server: $upstream_http_server"`, which copies the backend's header to the response. The directive
+		// needs no Name, because setting a response header is the default of moreHeaders.
 		variable := "$upstream_http_" + strings.ReplaceAll(name, "-", "_")
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": " + variable}})
 	}
 	return nil
 }
 
-// expires translates the directive of that name. Its value is a single variable, a keyword, or a time such as "30d" or "-1".
+// expires translates the directive `expires VALUE`. The value is a single variable, a keyword, or a time such as "30d" or "-1".
 func (b block) expires(d directive) (err error) {
 	value := strings.Join(d.Args, " ")
 	if !oneVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
@@ -274,6 +279,7 @@ func (b block) expires(d directive) (err error) {
 	return nil
 }
 
+// defaultType translates `default_type TYPE`.
 func (b block) defaultType(d directive) error {
 	h, err := model.ParseHeader("Content-Type", d.Args[0])
 	b.scope.ContentType = h.Value
@@ -315,6 +321,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	return nil
 }
 
+// subFilter translates `sub_filter FROM TO`, which replaces text in the response body.
 func (b block) subFilter(d directive) error {
 	from, err := b.parseTemplate(d.Args[0])
 	to, parseErr := b.parseTemplate(d.Args[1])
@@ -327,11 +334,12 @@ func (b block) subFilter(d directive) error {
 			model.MaxReplacements, maxSearchBytes)
 	}
 	b.scope.Replace = append(b.scope.Replace, [2]model.Template{from, to})
-	b.Tuning.Replace = true
+	b.Tuning.Replace = true // enables the replacement of text in nginx.conf
 	b.summarize("replace %q in the response body", d.Args[0])
 	return nil
 }
 
+// subFilterTypes translates `sub_filter_types TYPE...`.
 func (b block) subFilterTypes(d directive) error {
 	contentTypes := strings.ToLower(strings.Join(d.Args, " "))
 	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(contentTypes)...)

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and
-// quotas.
+// member is the replication state for one other host of the group. The hosts exchange records, such as the usage of rate limits and quotas.
+//
 // Each member has its own push and pull goroutines, so that a slow host does not delay the others.
 type member struct {
 	name string
@@ -28,14 +28,16 @@ type member struct {
 	//   - reachable: the member has contacted this host, so a failed push can be retried immediately.
 	recordsMissed, pullNeeded, reachable chan struct{}
 
-	origin           string    // the ID under which the member's proxy counts quotas
+	origin           string    // the ID with which the member's proxy tags its quota counts; "" until the first pull
 	lastRecordsAt    time.Time // when the member last sent records
 	pushErr, pullErr error
 }
 
-// startMember starts the goroutines for a new member. Both hosts may have missed records, so both begin with a full pull.
+// startMember starts the goroutines for a new member. Both hosts may have missed records, so this host pulls at once, and tells the member
+// to pull too.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
-	const maxMessagesPerSecond = time.Second / shortestRound // a round is the interval between two messages to the same member
+	// A round is the interval between two messages to the same member, and lasts at least shortestRound.
+	const maxMessagesPerSecond = time.Second / shortestRound
 	m := &member{
 		name: name, outbox: make(chan []byte, maxMessagesPerSecond),
 		recordsMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
@@ -58,8 +60,9 @@ func (m *member) errorText() string {
 	return ""
 }
 
-// push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push retries a Missed notice
-// with backoff, and resumes once the notice is delivered. The notice makes the member pull the current state.
+// push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push sends a message with the flag
+// Missed, which makes the member pull the current state. It retries that notice with backoff, and goes back to the queued messages once the
+// notice is delivered.
 func (r *Replicator) push(ctx context.Context, m *member) {
 	var backoff time.Duration
 	for {
@@ -101,13 +104,14 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			}
 		}
 		next, err := r.pullPage(ctx, m, cursor)
-		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // a pull request has no body
+		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0) // 0 bytes sent, because the request for a page has no body
 		var wakeEarly chan struct{}                              // while nil, nothing cuts the pause short
 		if err == nil {
 			cursor = next // "" after the last page
 		} else if errors.Is(err, gossip.ErrOlderRelease) { // the member's release does not support this request
 			cursor = ""
-			wakeEarly = m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
+			// The backoff may end early. After its upgrade, the member sends a Missed notice, which signals pullNeeded.
+			wakeEarly = m.pullNeeded
 		}
 		pause := cmp.Or(backoff, r.roundInterval())
 		if !retry.SleepOrWake(ctx, pause, wakeEarly) {
@@ -116,8 +120,11 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 	}
 }
 
-// pullPage copies one page of the member's records to the local proxy. It skips the counts that originate from other reachable
-// members, because this host pulls them directly. The counts of departed hosts are therefore fetched from every member.
+// pullPage copies one page of the member's records to the local proxy.
+//
+// The member also holds the quota counts of third hosts, each tagged with that host's origin. This host pulls from those hosts directly, so
+// it asks the member to skip their origins. It does not skip a host that is unreachable or has left the group, because only the members can
+// still supply its counts.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()

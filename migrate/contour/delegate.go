@@ -15,20 +15,22 @@ import (
 // In the pattern, a segment is a slash, any number of dots, one allowed character that is not a dot, and then any allowed characters.
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
-// maxHostsPerPolicy is how many hosts one policy may have.
+// maxHostsPerPolicy is the most hosts that the `delegate` block of one EdgePolicy may list.
 const maxHostsPerPolicy = 256
 
 // delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
-// includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
-// too, because the shared HTTP listener would otherwise let any team attach routes to them.
+// includes it. For that, the Gateway gets an EdgePolicy with a `delegate` block, which has one entry for each host.
 //
-// For example, the root HTTPProxy of shop.test is in the namespace web, and includes an HTTPProxy of the namespace team at /cart. Its
-// entry is then {host: shop.test, paths: {/: [web], /cart: [team, web]}}.
+// For example, the root HTTPProxy of shop.test is in the namespace web, and includes an HTTPProxy of the namespace team at /cart. Its entry
+// is then {host: shop.test, paths: {/: [web], /cart: [team, web]}}.
+//
+// The team must not attach routes to the Gateway's other hosts either, which the shared HTTP listener would allow. So as soon as one host
+// of a Gateway has an entry, the other hosts get one too.
 func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
-		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
-		// hosts already fail closed.
+		// An invalid or duplicate hostname would make the policy invalid, and the whole Gateway would then fail closed. A hostname is a duplicate
+		// if the first loop below has added the host already, or if two roots have it. The routes of such roots already fail closed.
 		_, err := model.ParseHostName(h.name)
 		isDuplicate := slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name })
 		if err == nil && !isDuplicate {
@@ -53,7 +55,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
 		for chunk := range slices.Chunk(entries[name], maxHostsPerPolicy) {
-			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
+			// PolicyIn creates an EdgePolicy from a namespace, a source field, a name and a spec. The source field is left empty, so that an error
+			// in one HTTPProxy cannot make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
 		// Only a Gateway in headgate's own namespace can enforce the delegation on a shared address. For any other Gateway, add a manual
@@ -73,8 +76,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	for _, m := range h.members {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
-		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself.
-		// m.includeChain lists the includes that lead from the root to this HTTPProxy.
+		// A delegation cannot express an include's conditions on headers or query parameters (valueConditions). Report that at the include that
+		// names this HTTPProxy. It is the last entry of m.includeChain, the includes that lead here from the root.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.includeChain[len(m.includeChain)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
@@ -91,7 +94,7 @@ func (h *host) delegatedPaths() map[string][]string {
 		}
 		if path == "" {
 			path = "/"
-			namespaces = append(namespaces, h.namespacesSharingHost()...)
+			namespaces = append(namespaces, h.namespacesSharingHost()...) // Their existing routes for this hostname must keep working.
 		}
 		slices.Sort(namespaces)
 		paths[path] = slices.Compact(namespaces)
@@ -99,8 +102,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	return paths
 }
 
-// namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or
-// from wildcards.
+// namespacesSharingHost returns the namespaces that have other routes for this hostname. Those routes come from Ingresses or from root
+// HTTPProxies, and either name the hostname or match it by a wildcard.
 func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() { // the routes of the whole migration, not only those of this host
 		covers := func(name string) bool {
@@ -112,7 +115,7 @@ func (h *host) namespacesSharingHost() (namespaces []string) {
 			suffix, isWildcard := strings.CutPrefix(name, "*")
 			return isWildcard && strings.HasSuffix(h.name, suffix)
 		}
-		if r.On == nil { // A route without listeners is a copied Gateway API route, which keeps its own Gateway.
+		if r.On == nil { // The route was a Gateway API route already. It stays on its own Gateway, so it is not affected.
 			continue
 		}
 		// A route without hostnames matches every host.

@@ -22,19 +22,20 @@ type host struct {
 	// virtualHost is the root's spec.virtualhost.
 	virtualHost framework.Field
 	name        string
-	// gateway names the Gateway that serves the host. "" means the default Gateway for Contour.
+	// gateway is the label that selects the generated Gateway for the host (see gatewayOf). "" selects the default Gateway.
 	gateway string
 	// sharedFields lists the root's fields that all routes of the host depend on.
 	sharedFields []framework.Field
 	members      []*member
-	// usedChecks holds the field paths of the root's access checks that at least one route uses.
+	// usedChecks holds the paths of the root's access checks that at least one route uses, such as "spec.virtualhost.ipAllowPolicy".
 	usedChecks map[string]bool
 }
 
 // member is an HTTPProxy at one place in the tree of includes.
 type member struct {
 	proxy *framework.Object
-	// conditions combines the conditions of all includes that lead here. That is Contour's term for matches on the path, headers and query.
+	// conditions combines the conditions of all includes that lead here. "Condition" is Contour's term for a match on the path, a header or a
+	// query parameter.
 	conditions   conditions
 	includeChain []framework.Field // the includes that lead from the root to this HTTPProxy
 	routes       []*route
@@ -47,7 +48,7 @@ type route struct {
 	namespace      string
 	invalidInclude bool // this is the placeholder of an invalid include
 	replaced       bool // another route with the same conditions wins
-	// originalPrefix is the original prefix, if the route was changed from a prefix match to an exact match.
+	// originalPrefix is set if the conversion has changed the route from a prefix match to an exact match. It holds the former prefix.
 	originalPrefix string
 }
 
@@ -115,7 +116,8 @@ func classOf(o *framework.Object) string {
 	return cmp.Or(fromContourAnnotation, fromKubernetesAnnotation, fromSpec)
 }
 
-// gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
+// gatewayOf returns the label of the Gateway for an object. Each ingress class gets its own Gateway, because one Contour installation may
+// be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	// The label distinguishes the generated Gateways. It is "" for the default class, and "internal" for contour-internal.
 	class := classOf(o)
@@ -123,11 +125,11 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 	if class != defaultClass {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
-	return c.SeparateGateway(o, class, label)
+	return c.SeparateGateway(o, class, label) // extends the label if two installations share the class
 }
 
-// collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, the report says so for
-// every route of the host.
+// collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, that affects every route of
+// the host, which may then fail closed.
 func (h *host) collectSharedFields() {
 	// A route can override these fields, so they affect only the routes that do not.
 	overridable := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
@@ -151,7 +153,7 @@ func (h *host) convert() {
 	}
 	tlsListener := h.convertTLSListener()        // nil if the host has no TLS
 	h.addMemberTree(&member{proxy: h.root}, nil) // the root has no ancestors
-	h.resolveRouteOverlaps()
+	h.resolveRouteOverlaps()                     // handles routes that affect each other, such as two with equal conditions
 	// In Contour, a request for /a does not match the prefix /a/, and goes to another route, such as /. In Gateway API, it does match.
 	// If the two routes have different access checks, add an exact match for /a to the route that had the request in Contour.
 	h.keepBarePaths()
@@ -164,8 +166,9 @@ func (h *host) convert() {
 	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
-// addMemberTree adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier
-// one, as in Contour.
+// addMemberTree adds an HTTPProxy and everything that it includes to h.members. The included HTTPProxies come first. The order matters,
+// because of two routes with equal conditions, the later one wins, as in Contour. ancestors are the HTTPProxies above m, and are used to
+// detect cycles.
 func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
@@ -177,7 +180,7 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		child := h.Find(kindProxy, namespace, name)
 		combined := m.conditions.combinedWith(include.Get("conditions"))
 		key := combined.key()
-		addsCondition := key != m.conditions.key() // Several includes without conditions are normal.
+		addsCondition := key != m.conditions.key() // Includes without conditions all have the same key, but are not duplicates.
 		if addsCondition && slices.Contains(includedKeys, key) {
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
@@ -218,11 +221,13 @@ func (h *host) routes() (all []*route) {
 	return all
 }
 
-// addRoutes writes up to two HTTPRoutes for a member: one for the rules that require HTTPS, and one for the rules that allow HTTP.
+// addRoutes writes up to two HTTPRoutes for a member: one for the rules that require HTTPS, and one for the rules that also allow plain
+// HTTP.
 func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpListener := framework.HTTP()
 	httpListener.Gateway = h.gateway
 	listeners := []framework.Listener{httpListener}
+	// If the root has a tcpproxy, that gets all TLS connections of the host, and the HTTP routes get only plain HTTP.
 	tcpProxyTakesTLS := h.root.Get("spec.tcpproxy").Exists()
 	if tlsListener != nil && !tcpProxyTakesTLS {
 		listeners = append(listeners, *tlsListener)
@@ -240,14 +245,16 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 			httpRules = append(httpRules, h.convertRoute(m, r))
 		}
 	}
-	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: closing one closes the route.
+	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: if FailClosed is called on one of
+	// them, the route fails closed.
 	addHTTPRoute := func(name string, rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
 			From: slices.Concat(h.sharedFields, m.includeChain),
 		})
 	}
-	if tcpProxyTakesTLS { // No HTTPS request reaches these rules, so all that remains of them is the redirect.
+	// With a tcpproxy, no request reaches the rules that require HTTPS. All that remains of them is their redirect from HTTP to HTTPS.
+	if tcpProxyTakesTLS {
 		for _, rule := range httpsOnlyRules {
 			reduceToHTTPSRedirect(rule)
 		}
@@ -258,7 +265,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpRouteName := nameOfProxy
 	if httpsOnlyRules != nil {
 		secureRoute := addHTTPRoute(nameOfProxy, httpsOnlyRules)
-		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus)
+		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus) // takes the route off the HTTP listener, and adds a redirecting route there
 		httpRouteName = m.proxy.Name + "-insecure"
 	}
 	if httpRules != nil {

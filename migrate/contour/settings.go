@@ -14,9 +14,9 @@ import (
 type settings struct {
 	disablePermitInsecure bool     // routes cannot opt out of the redirect to HTTPS
 	rootNamespaces        []string // the only namespaces that may have root HTTPProxies; nil allows all
-	// globalAuth is globalExtAuth, the server for all hosts that name none.
+	// globalAuth is the setting globalExtAuth: the authorization server for all hosts that do not name their own.
 	globalAuth framework.Field
-	// The default header policies, and whether Ingresses get them.
+	// requestHeaders and responseHeaders are the global header policies. They apply to Ingresses only if applyHeadersToIngresses is set.
 	requestHeaders, responseHeaders framework.Field
 	applyHeadersToIngresses         bool
 }
@@ -48,13 +48,14 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 		}
 	}
 	for _, values := range c.Values() {
-		// The chart may refer to a ConfigMap that the input lacks. That cannot happen if the input is the live cluster that runs Contour.
+		// The chart may take contour.yaml from an existing ConfigMap. If the input has no such file, a global access check may be missing. A live
+		// cluster that runs Contour has all its objects in the input, so nothing can be missing there.
 		existingConfigMap := values.Get("existingConfigMap")
 		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
 		files = append(files, values.Get("configInline"))
-		c.ChartExposure(values, values.Get("envoy.service")) // closes all routes if Envoy's Service is private
+		c.ChartExposure(values, values.Get("envoy.service")) // makes all routes fail closed if Envoy's Service is private
 		if len(c.Workloads()) == 0 {                         // the input has no Deployment or DaemonSet of Contour
 			c.addRelease(values)
 		}
@@ -64,10 +65,10 @@ func (c *converter) collectConfigFiles() (files []framework.Field) {
 
 // readConfigFile converts one contour.yaml, and reports its unconverted settings.
 func (c *converter) readConfigFile(file framework.Field) {
-	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
+	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) }) // uses the key names of contour.yaml
 	for _, key := range file.Keys() {
 		if key == "policy" || key == "globalExtAuth" {
-			continue // These are read later, for each rule.
+			continue // These are still unread, because they are converted later, together with each rule. They must not be reported here.
 		}
 		for _, field := range file.Key(key).Unread() {
 			field.Differs("it is not converted")
@@ -90,6 +91,7 @@ func (c *converter) collectConfigResources() (specs []framework.Field) {
 	return specs
 }
 
+// readConfigResource converts the configuration in one custom resource.
 func (c *converter) readConfigResource(spec framework.Field) {
 	c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
 	c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
@@ -98,15 +100,16 @@ func (c *converter) readConfigResource(spec framework.Field) {
 	}
 }
 
-// readCommandLines reads the arguments of Contour's Deployments and DaemonSets.
+// readCommandLines reads the arguments of Contour's Deployments and DaemonSets. configurationsFound is the number of configuration files
+// and custom resources in the input.
 func (c *converter) readCommandLines(configurationsFound int) {
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
-			if strings.Contains(container.Get("image").Text(), "envoy") { // only Envoy's Service shows how Contour is exposed
-				c.ReadExposure(workload)
+			if strings.Contains(container.Get("image").Text(), "envoy") { // Envoy carries the traffic, so its Service shows how Contour is exposed.
+				c.ReadExposure(workload) // makes all routes fail closed if that Service is private
 			}
 			args := container.Get("args")
-			if slices.Contains(args.Texts(), "serve") {
+			if slices.Contains(args.Texts(), "serve") { // "contour serve" is the controller.
 				c.addInstallation(container, framework.Flags(args))
 			}
 			c.readFlags(args)
@@ -129,7 +132,7 @@ func (c *converter) addInstallation(from framework.Field, flags framework.Settin
 		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
-	c.ListUnknown(from, flags, harmlessFlag) // Take has removed the two flags above from flags
+	c.ListUnknown(from, flags, harmlessFlag) // reports the other flags; Take has removed the two flags above
 }
 
 // addRelease records an installation that is known only from its Helm values.
@@ -163,6 +166,7 @@ func (c *converter) readFlags(field framework.Field) {
 	}
 }
 
+// warnBehindLoadBalancer warns that Envoy got its client IPs from a load balancer. key is the setting that headgate.yaml needs for that.
 func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 	field.Differs(
 		"Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
@@ -175,7 +179,7 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 		c.globalAuth = auth
 		return
 	}
-	auth.MarkConverted() // Nothing else reads this duplicate, so mark it as converted.
+	auth.MarkConverted() // Peek does not mark the field, and nothing else reads this second setting.
 	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 		c.CloseAll(auth,
 			"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
@@ -183,8 +187,9 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 	}
 }
 
-// readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
-// spellings and returns the right field.
+// readConfiguration converts one configuration, which is either a contour.yaml or a custom resource. The two spell most keys differently,
+// so get takes both spellings, and reads the one that fits config. For example, get("timeouts.connect-timeout",
+// "envoy.timeouts.connectTimeout") reads the first key from a file, and the second from a resource.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
 	if get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() {
 		c.disablePermitInsecure = true

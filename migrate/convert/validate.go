@@ -16,9 +16,11 @@ import (
 	"headgate/ops/lint"
 )
 
-// This file checks the result of a migration from another gateway product. The migration report gives each input route a verdict, whose
-// findings have one of three levels: Alike (served as before), Different, or NotServed. Some input objects are "adopted": headgate
-// serves them in place, instead of generating copies. m.in holds the input objects, and m.Manifests the generated ones.
+// This file checks the result of a migration from another gateway product, the "old gateway". m.in holds the input objects, and m.Manifests
+// the generated ones. With --in-place, some input objects are "adopted": headgate serves them as they are, instead of generating copies.
+//
+// The migration report gives each input route a verdict, which consists of findings. This file adds findings of three levels: Alike (served
+// as before), Different, and NotServed.
 
 // validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
 // Each Gateway is linted separately, because it will have its own address.
@@ -46,10 +48,13 @@ func (m *migration) validateOutput(ctx context.Context) {
 			files = append(files, lint.File{Name: name, Content: []byte(content)})
 		}
 		lintConfig := m.configFile.Config
-		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
-		lintConfig.FollowOldGateway = false // Neither are the old gateway's objects.
-		if gateway.WhyOwnAddress != "" {    // the Gateway needs an address from a pool
-			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
+		// These two settings refer to the adopted Gateways and to the old gateway's objects. Neither is among the linted files, so remove the
+		// settings.
+		lintConfig.Gateways = nil
+		lintConfig.FollowOldGateway = false
+		if gateway.WhyOwnAddress != "" { // the Gateway needs an address from a pool
+			// The real pool is not known yet, so use a made-up one. It is large, because lint also gives an address to each Gateway that a route
+			// references but that is not among the files.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
 		result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
@@ -94,12 +99,13 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.servedObjects() {
 		collectPossibleNames(o.Copy(), words)
-		collectSecretRefs(o.Copy(), "", o.Namespace, secrets)
+		collectSecretRefs(o.Copy(), "", o.Namespace, secrets) // "": the whole manifest is not the value of any field
 	}
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.CompactJSON(manifest))})
 	}
-	for _, service := range m.patchedServices { // Add these first, because lint uses the first of two objects with the same name.
+	// Add the Services that the migration changes before their originals, because lint uses the first of two objects with the same name.
+	for _, service := range m.patchedServices {
 		add(service)
 	}
 	for _, s := range m.secretManifests() {
@@ -115,8 +121,10 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 		}
 	}
 
-	// Policies of other products, ReferenceGrants and BackendTLSPolicies apply without being referenced, so they are always included. So
-	// are the filters of other products if objects are served in place. Other objects are only included if the output names them.
+	// Add the input objects of all other kinds:
+	//   - Policies of other products, ReferenceGrants and BackendTLSPolicies are always added, because they apply without being referenced.
+	//   - The filters of other products, such as Traefik Middlewares, are added if some objects are served in place.
+	//   - Services, ConfigMaps, Namespaces and EdgePolicies are added only if the output names them.
 	for _, k := range framework.Kinds(m.Options.Products) {
 		_, isForeignPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, isForeignFilter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
@@ -178,10 +186,10 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 // linted.Missing is the referenced object that lint did not find, if that is the cause.
 func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level, isReported bool) {
 	reason := problem.Reason(linted.Reason)
-	lacksOtherThanPolicy := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
+	lacksNonPolicyObject := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
 	switch {
 	case linted.Missing.Kind == "Gateway", linted.Missing.Kind == "ListenerSet":
-		return level, false // That parent is linted in its own run.
+		return level, false // The route has another parent too, which is linted in its own run.
 	case linted.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 		return report.NotServed, true
 	case linted.Missing.Key.Name == framework.ClosedPolicy:
@@ -189,19 +197,22 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return level, false // Only the running daemon can tell whether this is a real problem.
-	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksOtherThanPolicy:
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksNonPolicyObject:
+		// This is only a note. It is left out unless the cluster will really lack the object.
 		return report.Alike, m.checkReallyMissing(linted.Missing)
 	case reason == problem.DoubtfulInput && linted.Field == "":
-		return report.Alike, true // The object has an old API version, which the input's cluster evidently serves.
+		return report.Alike, true // A warning without a field means that the object has an old API version, which the cluster evidently serves.
 	case reason == "NotAllowedByListeners":
-		return report.Alike, true // This is not an error, so lint merely lacks the namespace's labels.
+		// With the severity Error, this reason has matched an earlier case. As a warning, it only means that lint does not know the labels of the
+		// route's namespace.
+		return report.Alike, true
 	default:
 		return report.Different, true
 	}
 }
 
-// checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. If the input comes from
-// files, the object is assumed to exist, and the report gets a general note about that.
+// checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. That can only be known if the
+// input was read from the cluster. If it comes from files, the object is assumed to exist, and the report gets a general note about that.
 func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	if !m.in.IsFromCluster {
 		m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
@@ -212,9 +223,11 @@ func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	return !isCreatedByPlan
 }
 
-// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o.
+// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o. If other routes rely on o, as on a
+// policy, these are o.Routes. If o is itself a converted route, the result is o.From, the input route from which o was made.
 func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
-	// A Gateway's finding affects all its routes only if it is an error outside the listeners.
+	// A finding about a Gateway affects all its routes only if it is an error of the whole Gateway. addFinding handles the errors of single
+	// listeners itself.
 	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
 	if o.Kind == "Gateway" && !isErrorOutsideListeners {
 		return nil
@@ -236,7 +249,7 @@ func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 		Level: level, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
 		Message: problem.Text(linted.Field, linted.Message),
 	}
-	// If the finding rejects a listener, it affects the routes of that listener.
+	// If o is a Gateway or ListenerSet and the finding rejects one of its listeners, the finding affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
 		if finding.Level == report.NotServed && strings.HasPrefix(linted.Field, l.Path()) {
 			m.reportRejectedListener(o, l, finding)

@@ -19,8 +19,8 @@ type settingRequest struct {
 	values []string
 }
 
-// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an
-// earlier request, that field gets a warning in the migration report (Field.Differs).
+// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. applySettings writes it later. If the value is
+// invalid or contradicts an earlier request, that field gets a warning in the migration report (Field.Differs).
 func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 	first := c.settings[key]
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
@@ -32,13 +32,14 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 		merged := slices.Concat(first.values, values)
 		slices.Sort(merged)
 		first.values = slices.Compact(merged)
-		c.pendingSettings = append(c.pendingSettings, first)
+		c.pendingSettings = append(c.pendingSettings, first) // The shorter list may have been written already, so write it again.
 	case !slices.Equal(first.values, values):
 		from.Differs("%s of headgate.yaml holds for all Gateways, and has the value of %s", key, first.from.origin())
 	}
 }
 
-// applySettings applies the requested settings. It retries as long as it makes progress, because some keys are valid only after others.
+// applySettings writes the requested settings into headgate.yaml. Some keys are valid only after other keys have been set. So the loop
+// keeps trying the rejected requests, and ends when a whole pass has written none of them.
 func (c *Conversion) applySettings() {
 	for previousCount := 0; previousCount != len(c.pendingSettings); {
 		previousCount = len(c.pendingSettings)
@@ -69,7 +70,8 @@ func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 	return c.Services[key]
 }
 
-// AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. The first value wins.
+// AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. If two requests conflict, the
+// first value wins, and the input field of the second gets a warning.
 func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, value string) {
 	annotations := c.changeOf(namespace, name).Annotations
 	annotations[annotation] = cmp.Or(annotations[annotation], value)
@@ -79,7 +81,7 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 	}
 }
 
-// RequestAppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
+// RequestAppProtocol requests an appProtocol for a Service's port, in the same way as AnnotateService requests an annotation.
 func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port int, protocol string) {
 	protocolsByPort := c.changeOf(namespace, name).AppProtocols
 	protocolsByPort[port] = cmp.Or(protocolsByPort[port], protocol)
@@ -88,8 +90,10 @@ func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port
 	}
 }
 
-// Value is one line in an entry of a new Secret. It has one of three forms: a reference to an entry of an existing Secret (Namespace,
-// Secret and Key), a public Text, or a confidential Hidden text, which is redacted in the report.
+// Value is one line in an entry of a new Secret. It has one of three forms:
+//   - Secret and Key refer to an entry of an existing Secret. Namespace defaults to that of the new Secret.
+//   - Text is a literal text that is public.
+//   - Hidden is a literal text that is confidential, and is redacted in the report.
 type Value struct{ Namespace, Secret, Key, Text, Hidden string }
 
 // Secret is a new Secret that the converted objects need.
@@ -99,8 +103,8 @@ type Secret struct {
 	Keys map[string][]Value // the lines of each entry, by key
 }
 
-// RequestSecret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing
-// Secrets, so it cannot tell whether the plain name is free.
+// RequestSecret requests a new Secret, and returns its name. The name always gets the suffix "-headgate" (copySuffix). The migration reads
+// Secrets only by name and never lists them, so it cannot rely on the plain name being free.
 func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {
@@ -115,8 +119,9 @@ func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[
 	return name
 }
 
-// ReadableSecret returns the name of a Secret that headgate can read. That is the Secret itself if the input shows that its type is
-// Opaque or TLS. Otherwise it requests a copy with the given keys.
+// ReadableSecret returns the name of a Secret that headgate can read, because the daemon only reads Secrets of certain types, such as
+// Opaque and TLS. If the input shows that the given Secret has such a type, that is its own name. Otherwise ReadableSecret requests a copy
+// with the given keys, and returns the name of the copy.
 func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...string) string {
 	if o := c.in.Secret(secret); o != nil && IsReadable(o) {
 		return secret.Name

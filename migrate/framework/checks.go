@@ -20,27 +20,29 @@ const (
 )
 
 // Check is gateway-wide access control in the old gateway: a SecurityPolicy on a Gateway, a middleware on an entry point, or a global
-// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also
-// protects routes that are added later. A "closed" rule or Gateway rejects all requests.
+// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also protects
+// routes that are added later. A "closed" rule or Gateway rejects all requests.
 //
-// For example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy
-// with the login and "except: [{host: docs.example}]", and the route of shop.example no longer references the login itself.
+// A Gateway's policy applies to all its routes, but some rules may have opted out of the check. Their hosts must then be exempt. For
+// example, a global login covers shop.example, while the route of docs.example has opted out. The new Gateway gets an EdgePolicy with the
+// login and "except: [{host: docs.example}]", and the route of shop.example does not reference the login itself.
 type Check struct {
 	// From is the old gateway's object or setting.
 	From Field
-	// Policy is nil if no EdgePolicy can express the check. The Gateway then refuses the hosts that have no route yet.
+	// Policy is nil if no EdgePolicy can express the check. The Gateway then refuses the hosts that have no route yet, because a route that is
+	// added later would lack the check.
 	Policy *Policy
 	// Ports limits the check to the Gateways that listen on one of them. It is empty for all Gateways of the installation.
 	Ports []int
-	// Rules lists the rules whose own policies or filters include the check. Rules that reference Policy need not be listed.
+	// Rules lists the rules that have the check in some other form than a reference to Policy, for example as a filter.
 	Rules []*Rule
 }
 
 // AddCheck adds a gateway-wide check to the installation, which is one deployment of the old gateway.
 func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
-// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
-// references the check's policy. A check without a policy also applies to the rules that were converted from its input field.
+// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route references
+// the check's policy. For a check without a policy, it is the case if the rule was made from the check's input field.
 func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 	if slices.Contains(c.Rules, rule) {
 		return true
@@ -51,7 +53,8 @@ func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 	return slices.Contains(r.Policies, c.Policy) || slices.Contains(rule.Policies, c.Policy)
 }
 
-// failedToConvert reports whether the check could not be converted.
+// failedToConvert reports whether the check's input field, or one that its policy was made from, has a finding that makes routes fail
+// closed. That is not the same as a nil Policy: the rules may then still enforce the check by other means, such as filters.
 func (c *Check) failedToConvert() bool {
 	if c.From.ClosesRoutes() {
 		return true
@@ -76,8 +79,8 @@ func (c *Check) appliesToGateway(g *Gateway) bool {
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(c.Ports, int(l.Port)) })
 }
 
-// requireReview adds a finding about the installation as a whole. A finding is an entry in the migration report, and at is
-// the input field that caused it. This finding does not change how the report rates any route, but it changes the exit code.
+// requireReview adds a finding, which is an entry in the migration report, about the installation as a whole. at is the input field that
+// caused it. The finding does not affect the result of any route, but it changes the exit code of `headgate migrate`.
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	added := &finding{field: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
@@ -103,7 +106,7 @@ func closesRoutes(fields ...Field) bool {
 // gatewayCheck records how completely a Check protects one Gateway.
 type gatewayCheck struct {
 	*Check
-	// sourcesWithoutCheck are the objects with a rule that reaches a backend without the check.
+	// sourcesWithoutCheck are the input objects, such as Ingresses, with a rule that reaches a backend without passing the check.
 	sourcesWithoutCheck []*Object
 	// coversAllHosts is set if the Gateway applies the check to all its hosts.
 	coversAllHosts bool
@@ -112,7 +115,7 @@ type gatewayCheck struct {
 // reachesBackend reports whether the rule forwards requests, as opposed to rejecting or redirecting all of them.
 func (r *Rule) reachesBackend() bool { return !r.closed && len(r.BackendRefs) > 0 }
 
-// sourcesWithout returns the objects with a rule that reaches a backend without the check.
+// sourcesWithout returns the input objects with a rule that reaches a backend without passing the check.
 func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	for _, r := range g.routes {
 		bypassesCheck := func(rule *Rule) bool {
@@ -148,7 +151,7 @@ type policyAttachment struct {
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
-	attachments := map[policyAttachment][]string{} // each with the hosts that are exempt from the policy
+	attachments := map[policyAttachment][]string{} // The value lists the hosts that are exempt from the policy on that Gateway.
 	for _, installation := range c.ownInstallations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
@@ -183,8 +186,8 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 	return result
 }
 
-// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
-// its routes, so the hosts of routes that did not have the check must be exempt.
+// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. attached is false if the Gateway cannot
+// have the policy. The routes then keep their own references to it.
 func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsToExempt(check)
 	if why := g.whyCannotAttach(exempt); why != "" {
@@ -194,7 +197,8 @@ func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, att
 	}
 	policy := check.Policy
 	if len(exempt) > 0 {
-		// The routes on the exempt hosts may still need the original policy, so create a second one with the exceptions.
+		// On an exempt host, the rules that do have the check keep referencing the original policy. So leave that policy unchanged, and give the
+		// Gateway a second one with the exceptions.
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
 		policy.exemptsHosts = true
 		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
@@ -205,9 +209,10 @@ func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, att
 	return exempt, true
 }
 
-// whyCannotAttach says why the Gateway cannot have a check that exempts these hosts, or returns "".
+// whyCannotAttach says why the Gateway cannot have a policy that exempts these hosts, or returns "".
 func (g *Gateway) whyCannotAttach(exempt []string) string {
 	for _, r := range g.routes {
+		// A policy can only check HTTP requests. On the Gateway, it would make the TCP, UDP and TLS routes fail closed.
 		if !r.IsHTTP() && slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed }) {
 			return fmt.Sprintf("a check on a Gateway refuses all connections to its %s", r.Kind)
 		}
@@ -223,8 +228,9 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 
 // hostsToExempt returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
-	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. It needs no exemption from an
-	// IP allow-list, because its target rejects the same clients. It does from a login, which would ask for the password over plain HTTP.
+	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. Whether it needs an exemption
+	// depends on the check. With an IP allow-list, it needs none, because the HTTPS route would reject the same clients anyway. With a login,
+	// it must be exempt, or clients would be asked for their password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
@@ -235,7 +241,7 @@ func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
 			switch {
 			case hasNoBackend && checksOnlyClientIPs:
 				continue
-			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
+			case hasNoBackend && len(r.Hostnames) == 0: // The rule redirects a whole port, so it applies to all hosts of the other routes.
 				hosts = append(hosts, g.servedHosts()...)
 			default:
 				hosts = append(hosts, g.hostsOf(r)...)
@@ -282,13 +288,14 @@ func (g *Gateway) servedHosts() (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// refuseNewHosts handles a check that cannot be attached to a Gateway. It makes the Gateway return 403 for unknown hosts, because a
-// route that is added later would otherwise be public.
+// refuseNewHosts handles a check that has no usable EdgePolicy. It makes the Gateway return 403 for all hosts that have no route yet,
+// because a route that is added later would lack the check, and would be public.
 func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, (*Rule).reachesBackend)
 	})
-	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
+	// If the check failed to convert, its rules are closed. If that leaves no rule that reaches a backend, close the whole Gateway. A closed
+	// Gateway already refuses all hosts, and so needs no policy.
 	if !anyRuleReachesBackend && check.failedToConvert() {
 		g.Closed = true
 	}
@@ -329,8 +336,9 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts.
-// attachments lists the exempt hosts of each policy on a Gateway.
+// dropInheritedPolicies removes a policy from a route and its rules if the route inherits that policy anyway. That is the case if every
+// Gateway of the route has the policy, and exempts none of the route's hosts. attachments lists the exempt hosts of each policy on a
+// Gateway.
 func dropInheritedPolicies(r *Route, attachments map[policyAttachment][]string) {
 	inherited := func(p *Policy) bool {
 		if !r.IsHTTP() {
@@ -353,7 +361,8 @@ func dropInheritedPolicies(r *Route, attachments map[policyAttachment][]string) 
 	}
 }
 
-// ShareHost reports whether any hostname matches both lists. An empty list matches every hostname.
+// ShareHost reports whether some hostname matches an entry of a and also an entry of b. For example, ["*.a.test"] and ["shop.a.test"] share
+// a host. An empty list matches every hostname.
 func ShareHost(a, b []string) bool {
 	covers := func(pattern, name string) bool {
 		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {

@@ -27,16 +27,19 @@ type Conversion struct {
 	servesClassless bool
 	// helmValues caches the values of the product's Helm releases; see Values.
 	helmValues []Field
-	// replacementServices holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
+	// replacementServices is for a Helm release whose own Service is private. It maps the release's "namespace/name" to the hand-written
+	// Services that expose its proxy instead.
 	replacementServices map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	affectsAllRoutes []Field
-	// ownInstallations lists the deployments of this product. exposureByProxy describes its workloads and Helm releases that are not public.
+	// ownInstallations lists the deployments of this product.
 	ownInstallations []*Installation
-	exposureByProxy  map[*Object]Exposure
+	// exposureByProxy says who can reach each of the product's workloads and Helm releases. It omits those that are public.
+	exposureByProxy map[*Object]Exposure
 }
 
-// Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
+// Objects returns the input objects of a kind, sorted by namespace and name. If the kind is one of the product's custom resources, objects
+// of a kind with the same name in another API group are left out.
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
 		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
@@ -53,7 +56,7 @@ func (c *Conversion) customResourceKindOf(o *Object) *Kind {
 	return &c.product.Kinds[at]
 }
 
-// Find returns an input object, or nil.
+// Find returns an input object, or nil. Several API groups may have a kind of this name, so Find tries the product's own kinds first.
 func (c *Conversion) Find(kind, namespace, name string) *Object {
 	for _, k := range slices.Concat(c.product.Kinds, c.in.kinds) {
 		if k.Kind != kind {
@@ -69,9 +72,10 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 	return nil
 }
 
-// Granted reports whether a ReferenceGrant of the input lets an object refer to another, or whether none is needed.
+// Granted reports whether the object from may refer to the object with the given kind, namespace and name. It may if both are in the same
+// namespace, or if the input has a ReferenceGrant that allows the reference.
 func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
-	var group string
+	var group string // the API group of the target; "" (the core group) unless the kind is one of the product's
 	if at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }); at >= 0 {
 		group = c.product.Kinds[at].Group
 	}
@@ -139,19 +143,21 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if isACMESolver(ingress) {
 		return false
 	}
+	// If the input has the IngressClass, its controller decides. Otherwise ownsClass is only a guess from the class name.
 	ownsClass, classInInput := c.ownsClass("IngressClass", class)
 	if classInInput {
 		return ownsClass
 	}
-	// Without the IngressClass, guess from the annotations and the class name.
+	// Without the IngressClass, the product's annotations are the best evidence.
 	if c.hasProductAnnotation(ingress) {
 		return true
 	}
-	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx", so that name alone is no evidence.
+	// Both ingress-nginx and the NGINX Ingress Controller call their class "nginx". So such a name only counts if the product is installed,
+	// and the Ingress has no annotations of ingress-nginx.
 	classIsAmbiguous := strings.Contains(class, "nginx")
 	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	switch {
-	case hasIngressNginxAnnotations:
+	case hasIngressNginxAnnotations: // probably an Ingress of ingress-nginx, unless the class name clearly says otherwise
 		return ownsClass && !classIsAmbiguous
 	case classIsAmbiguous:
 		return ownsClass && c.hasSignsOfInstallation()
@@ -184,13 +190,13 @@ func (c *Conversion) Values() []Field {
 	if c.helmValues != nil {
 		return c.helmValues
 	}
-	c.helmValues = []Field{}
+	c.helmValues = []Field{}                     // not nil, so that an empty result is cached too
 	for _, o := range c.Objects("HelmRelease") { // Flux
 		c.addReleaseValues(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
-		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
+		if chart == "" || strings.Contains(chart, "/static/charts/") { // The URL of a chart that ships with k3s has a version in its file name.
 			chart = o.Name
 		}
 		c.addReleaseValues(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
@@ -211,15 +217,18 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	// Reduce a URL or a path to the chart's name.
 	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
 	chart, _, _ := strings.Cut(fileName, ".tgz")
-	// A parent chart includes the product's chart as a subchart, and has that chart's values under subchartKey.
-	// An unrelated chart may have the same name, so the release must also mention the product's chart somewhere.
+	// The release installs the product if its chart is one of the product's charts, or a parent chart of one. A parent chart includes the
+	// product's chart as a subchart, and has that chart's values under subchartKey. Its name may be as generic as "ingress", so the release
+	// must also mention the product's chart somewhere.
 	release := externalValues.object
 	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
 	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
 	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
 		return
 	}
-	// A product without annotations is configured only through custom resources. Its chart merely installs the controller.
+	// Values in other files or ConfigMaps cannot be read, and may restrict access, so all routes fail closed. There are two exceptions:
+	//   - In a live cluster, the objects that the chart has generated show the effect of the values.
+	//   - A product without annotations is configured only through custom resources, so its chart merely installs the controller.
 	valuesMayRestrictAccess := len(c.product.Annotations) > 0
 	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
 		c.CloseAll(externalValues,
@@ -241,22 +250,25 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
-	// A release either names its chart in spec.chart, or has a chartRef to another object, whose name is arbitrary.
-	// If that name is not the product's chart, the URL of the referenced OCIRepository tells which chart it is.
+	// A release either names its chart in spec.chart, or has a chartRef to an OCIRepository, whose name is arbitrary. Unless that name already
+	// is the product's chart, the URL of the OCIRepository tells which chart it is.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
 	}
-	// Without that object, a release that is named like the product's chart probably installs it.
+	// If the input lacks the OCIRepository, guess: a release that is named like the product's chart probably installs it.
 	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
 		return release.Name
 	}
 	return cmp.Or(release.Get("spec.chart.spec.chart").peekText(), name)
 }
 
-// Installs reports whether the input is a cluster, or has a workload or a release of a product.
+// Installs reports whether the input would show an installation of the product. That is the case if the input is a whole cluster, or if it
+// contains a workload or a Helm release of the product.
 func (in *Input) Installs(p Product) bool {
-	p.Annotations = nil // This is only a query. Without annotations, addReleaseValues adds no findings to the input.
+	// This method must not change the input, but Values can add a finding about values that it cannot read. It does that only for a product
+	// with annotations, so clear them in this copy of p.
+	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
 }
@@ -280,11 +292,12 @@ func (c *Conversion) addChartObjects() {
 // RunsInCluster reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
 func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.Workloads()) > 0 }
 
-// ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
+// ReadsCluster reports whether the input is a live cluster. An object that is missing from the input then really does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
-// OwnNamespace returns headgate's namespace. A converter needs it to reserve paths of a host for certain namespaces (path delegation):
-// only a Gateway in this namespace can enforce that even against Ingresses that are older than the Gateway.
+// OwnNamespace returns headgate's namespace. A converter needs it if the old gateway reserves paths of a host for certain namespaces (path
+// delegation). On a shared address, only a Gateway in headgate's namespace can enforce that. Any other Gateway loses the whole host to an
+// older Ingress.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
@@ -352,6 +365,7 @@ func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1
 // empty, the system CAs are used. The first name is sent as SNI, and the certificate may match any of the names.
 func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
 	target := Map{"group": "", "kind": "Service", "name": service.Name}
+	// A BackendTLSPolicy can select a port only by its name. If the port has no name, the policy applies to the whole Service.
 	for _, p := range c.portsOf(service.Namespace, service.Name) {
 		if name := p.Key("name").peekText(); name != "" && p.Key("port").peekText() == strconv.Itoa(port) {
 			target["sectionName"] = name

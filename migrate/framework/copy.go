@@ -27,10 +27,11 @@ import (
 const policyGroup = "headgate.io"
 
 // ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally its GatewayClass decides. If the
-// input lacks that class, ownsGateway guesses: the Gateway belongs to the product if the class name suggests no other well-known
-// product, and the input has policies of this product.
+// input lacks that class, ownsGateway guesses from the class name. If the name suggests neither this nor another well-known product, the
+// Gateway belongs to this product if the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
+	// If classInInput is false, owns is the guess from the class name.
 	owns, classInInput := c.ownsClass("GatewayClass", class)
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
@@ -38,9 +39,11 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if owns || classInInput {
 		return owns
 	}
+	// The name does not suggest this product, so any of these words must refer to another one.
 	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
 		return false
 	}
+	// Look for an object of one of the product's policy kinds. ForeignKind reports whether the daemon knows a kind as such a policy.
 	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 		_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		return isPolicy && len(c.Objects(k.Kind)) > 0
@@ -79,6 +82,7 @@ func (c *Conversion) copyGatewayAPI() {
 			}
 		}
 	}
+	// Policies of other products, and policies that cannot be parsed, may protect the originals. They would not protect the copies.
 	c.closeForOtherPolicies()
 	c.closeForUnreadablePolicies()
 }
@@ -97,7 +101,8 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 	}
 }
 
-// findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
+// findParent resolves a parentRef of the object child. The second result is the referenced Gateway or ListenerSet, or nil if the input
+// lacks it. The first result is the copied Gateway to which that object belongs, or nil if it is not one of this product's.
 func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
 	kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 	namespace := cmp.Or(ref.Key("namespace").peekText(), child.Namespace)
@@ -132,8 +137,10 @@ func (c *Conversion) copyRoute(o *Object) {
 			otherParents = append(otherParents, f)
 		}
 	}
-	// Suppose that the input files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create.
-	// Such a route is copied on the guess that its parent is the product's. In a live cluster, a missing Gateway really does not exist.
+	// If none of the route's parents is a known Gateway of the product, the route is normally not the product's. But the input files may lack
+	// the Gateway. For example, only Traefik's Helm chart would create the Gateway "traefik-gateway". The route is then copied if
+	// ownsMissingParent guesses that the Gateway is the product's. No guess is made for a live cluster, in which a missing Gateway really does
+	// not exist.
 	if len(r.Parents) == 0 {
 		mayGuess := !c.in.IsFromCluster && c.owners[o] == nil && r.IsHTTP()
 		if !mayGuess || !c.ownsMissingParent(o, missing) {
@@ -149,8 +156,10 @@ func (c *Conversion) copyRoute(o *Object) {
 			f.Note("the input lacks this Gateway, so the copy leaves it out")
 			continue
 		}
+		// The route has no known parent, and was copied on the guess above. It goes onto a generated Gateway, where its HTTPS listener has no
+		// Secret of its own.
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")} // Generate listeners for the route; HTTPS names no Secret.
+		r.On = []Listener{HTTP(), HTTPS("", "")}
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -190,7 +199,8 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		case name == "filters":
 			rule.copyFilters(part)
 		default:
-			// Decode each key separately, so that an error is reported at that key.
+			// Decode each key separately, so that an error is reported at that key. Decoding {"timeouts": ...} into the rule sets only that one
+			// field, and keeps the others.
 			ruleWithOneKey := Field{object: f.object, path: part.path, value: Map{name: part.value}}
 			ruleWithOneKey.Decode(&rule.HTTPRouteRule)
 		}
@@ -262,7 +272,8 @@ func serviceOf(r *Route, b *gatewayv1.BackendObjectReference) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: string(b.Name)}
 }
 
-// Target is a Gateway or a route that a policy attaches to. Section is a listener or a rule, or "".
+// Target is a Gateway or a route that a policy attaches to; exactly one of the two is set. Section names one of its listeners or rules, or
+// is "" for the whole object.
 type Target struct {
 	Gateway *Gateway
 	Route   *Route
@@ -301,8 +312,9 @@ func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, c
 	return isSelector && target.Selects(candidate.Labels)
 }
 
-// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted.
-// A policy on a ListenerSet counts for the whole Gateway, which fails closed if the policy restricts access.
+// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted. A
+// policy on a ListenerSet is not supported. It is returned as a policy on the whole Gateway, and gets a finding that makes it fail closed
+// if it restricts access.
 func (c *Conversion) Targets(o *Object) (all []Target) {
 	policy := foreignPolicy(o)
 	if policy == nil {
@@ -333,8 +345,9 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	return all
 }
 
-// closeForOtherPolicies reports the policies that this product's converter does not read. They target the original objects and would
-// not protect the copies, so the copies fail closed if a policy may restrict access.
+// closeForOtherPolicies handles the policies of third products, such as an Istio policy during a migration from Kong. This product's
+// converter does not read them. They target the original objects and would not protect the copies, so the copies fail closed if such a
+// policy may restrict access.
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)
@@ -347,7 +360,7 @@ func (c *Conversion) closeForOtherPolicies() {
 			} else {
 				o.Key("spec").Differs("this policy of %s is not converted", policy.Product)
 			}
-			// Adding the policy to From makes its findings affect the target.
+			// From lists the input fields that a route or Gateway depends on. Adding the policy there makes the finding above apply to the target.
 			if t.Route != nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -357,8 +370,8 @@ func (c *Conversion) closeForOtherPolicies() {
 	}
 }
 
-// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.UnparsablePolicies holds their raw text.
-// An object counts as a target, and fails closed, if that text mentions both its kind and its name.
+// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.UnparsablePolicies holds their raw text, by their
+// place in the input. An object counts as a target, and fails closed, if that text mentions both its kind and its name.
 func (c *Conversion) closeForUnreadablePolicies() {
 	for _, origin := range slices.Sorted(maps.Keys(c.in.UnparsablePolicies)) {
 		words := strings.FieldsFunc(c.in.UnparsablePolicies[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })

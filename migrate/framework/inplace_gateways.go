@@ -21,8 +21,9 @@ import (
 //
 // The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
-// serializeGatewaysAndRoutes serializes each Gateway and route, without its policies. If the text is the same before and after the
-// conversion, the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
+// serializeGatewaysAndRoutes serializes each copied Gateway and each route, without its policies. It is called before and after the
+// product's converter runs. If an object's text is the same both times, the converter has added nothing but policies, so the original can
+// be served in place. The keys of the result are *Gateway and *Route.
 func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
@@ -46,9 +47,11 @@ func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	return texts
 }
 
-// adoptGateways serves a Gateway in place only if all its routes can stay too. On the same Gateway, the copy of a route would get no
+// adoptGateways decides for each Gateway whether it is served in place or copied. originals is the result of serializeGatewaysAndRoutes
+// from before the conversion.
+//
+// A Gateway is served in place only if all its routes can stay too. If one route were copied onto the same Gateway, the copy would get no
 // requests, because Gateway API prefers the older of two routes with the same match.
-// originals is the result of serializeGatewaysAndRoutes from before the conversion.
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.serializeGatewaysAndRoutes()
 	changed := func(part any) bool { return originals[part] != converted[part] }
@@ -61,13 +64,14 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	}
 	c.spreadCopiesThroughRoutes(copyReasons)
 	for _, g := range candidates {
+		// The user chooses the addresses with --gateway-address NAMESPACE/NAME=ADDRESS. They apply whether the Gateway is adopted or copied.
 		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
 		if why := copyReasons[g]; why == "" {
 			c.adoptGateway(g)
 		} else if len(g.routes) == 0 {
 			reportCopied(g.Source, why) // only a note in the report, because no route is affected
 		} else {
-			// Unlike a note, this changes the command's exit code.
+			// requireReview is stronger than a note: it changes the command's exit code.
 			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
 		}
 	}
@@ -95,9 +99,10 @@ func (c *Conversion) spreadCopiesThroughRoutes(copyReasons map[*Gateway]string) 
 	}
 }
 
-// whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can.
+// whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can. changed reports whether
+// the conversion has changed a *Gateway or a *Route.
 func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) string {
-	for _, in := range c.ownInstallations {
+	for _, in := range c.ownInstallations { // An installation is one deployment of the old gateway.
 		if why := in.whyNotAdopted(); why != "" && slices.Contains(in.Gateways, g) {
 			return why
 		}
@@ -105,11 +110,13 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
-	// g.checks is the gateway-wide access control. It does not matter for a Closed Gateway, which rejects all requests anyway.
+	// g.checks is the gateway-wide access control. In place, a check must cover all hosts. That does not matter for a Closed Gateway, which
+	// rejects all requests anyway.
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
-	// The daemon blocks a Gateway that has an access policy of the old gateway, unless an EdgePolicy was made from that policy.
+	// An access policy of the old gateway that targets this Gateway must be replaced by one of the Gateway's EdgePolicies. Otherwise the
+	// daemon would make the Gateway fail closed. foreignSources lists the old gateway's objects that the EdgePolicies were made from.
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
@@ -135,8 +142,12 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		if !r.IsHTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
-		// There are three ways to attach a rule's policies: by the rule's name, to the whole route, or through the rule's filters.
-		// The rule's index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
+		// headgate.yaml can attach a rule's policies in three ways:
+		//   - to the rule by its name, if it has one;
+		//   - to the whole route, if all rules have the same policies;
+		//   - to the rule's ExtensionRef filters, if the policies are exactly the replacements of those filters.
+		// The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a rule,
+		// and so shift the protection to another rule.
 		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
@@ -160,8 +171,8 @@ func (r *Route) hasUniformPolicies() bool {
 	return true
 }
 
-// policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
-// those filters are referenced.
+// policiesFollowFilters reports whether a rule's policies are exactly the replacements of its ExtensionRef filters. The policies can then
+// be attached wherever those filters are referenced.
 func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
@@ -200,7 +211,8 @@ func (c *Conversion) adoptGateway(g *Gateway) {
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
-	// attachTo adds entries to headgate.yaml that attach the policies, and declare that they replace the findings.
+	// attachTo adds entries to headgate.yaml that attach the policies. The entries also declare that the policies replace the old gateway's
+	// annotations and policies (findings), so that the daemon does not fail closed because of them.
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
 		if !c.Adoption.Includes(r.Source) {
@@ -238,6 +250,7 @@ func (c *Conversion) adoptRoute(r *Route) {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}
+	// Otherwise attach the policies that all rules share to the route, and the remaining ones to each rule.
 	common := c.policiesForWholeRoute(r)
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
@@ -247,7 +260,10 @@ func (c *Conversion) adoptRoute(r *Route) {
 }
 
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
-// added later. The result is empty if a rule gets its policies through its filters, because such a rule must keep all of them.
+// added later.
+//
+// The result is empty if some rule gets its policies through its ExtensionRef filters. That only works while the rule's policies are
+// exactly the replacements of those filters. Moving one of them to the route would break that match.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart uses. Configuring it makes headgate ignore the annotations of ingress-nginx, as
-// the old gateway did. Annotations that restrict access then count as another product's, and fail closed.
+// unusedPrefix is an annotation prefix that no chart uses. By default, headgate applies the annotations of ingress-nginx, which the old
+// gateway has ignored. To keep ignoring them, the migration writes this prefix into the setting annotationsPrefix. An ignored annotation
+// that restricts access then counts as another product's access control, and its Ingress fails closed.
 const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
@@ -23,16 +24,16 @@ const unusedPrefix = "ingress.headgate.io"
 // For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
 //
-// At this point, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old gateway. The
-// Source of a route is the object from which it was made. An Ingress stays in place if it can do everything that its routes do.
-// Conversion.Adoption collects the result. An installation's From is the input field at which the report shows findings about it.
+// When a classPlan is made, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old
+// gateway. The Source of a route is the object from which it was made. These routes are the yardstick: an Ingress stays in place if it can
+// do everything that its routes do. Conversion.Adoption collects the resulting settings for headgate.yaml.
 type classPlan struct {
 	*Conversion
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
 	gateway    *Gateway
-	classNames []string     // all but the first become aliases
-	addresses  []netip.Addr // from --class-address; empty if the class uses the shared addresses
+	classNames []string     // the names of the Ingress classes; headgate.yaml lists the first as the class, and the others as its aliases
+	addresses  []netip.Addr // from --class-address; empty if the class uses the addresses that the edge hosts share
 	ingresses  []*Object
 	// copyReasons says why an Ingress cannot be served in place.
 	copyReasons map[*Object]string
@@ -47,6 +48,7 @@ func (c *Conversion) adoptClasses() {
 			continue
 		}
 		if why := p.whyNotAdopted(); why != "" {
+			// requireReview adds a finding to the migration report. installation.From is the input field that describes the installation.
 			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
@@ -67,8 +69,8 @@ func (c *Conversion) adoptClasses() {
 	c.setIngressDefaults(plans[0].installation.From, mode)
 }
 
-// reportProtectedCatchAlls reports the protected routes that match every host. The old gateway may let such a route win over an
-// Ingress that is added later, whereas in headgate a specific hostname always wins.
+// reportProtectedCatchAlls reports the routes with access control that match every host, such as a login for /admin. In the old gateway,
+// such a route may also protect an Ingress that is added later. In headgate it does not, because a specific hostname always wins.
 func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
 		isCatchAll := r.IsHTTP() && len(r.Hostnames) == 0
@@ -101,8 +103,9 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 	return p
 }
 
-// mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. That is the one with the
-// shortest label: the label of a secondary Gateway adds its purpose, such as "internal" for an internal load balancer.
+// mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. Generated Gateways are told
+// apart by a label, and the main one has the shortest. The others have a word for their purpose added, such as "internal" for an internal
+// load balancer.
 func mainGatewayOf(installation *Installation) *Gateway {
 	var best *Gateway
 	for _, g := range installation.Gateways {
@@ -133,15 +136,17 @@ func (p *classPlan) whyNotAdopted() string {
 	switch {
 	case p.installation.WhyPrivateByDefault != "":
 		return p.installation.WhyPrivateByDefault
-	case p.gateway == nil:
+	case p.gateway == nil: // mainGatewayOf has found only Gateways that ask for client certificates.
 		return "all of them ask for client certificates"
 	}
-	// The Gateway's checks are the access control that the old gateway applies to all routes. A Closed Gateway rejects all requests,
-	// so an unconverted check does no harm there.
+	// The Gateway's checks are the access control that the old gateway applies to all routes. In place, the class must apply them, which needs
+	// a policy for each. That does not matter if the Gateway is Closed, because the class then rejects all requests anyway.
 	isUnconverted := func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }
 	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	}
+	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
+	// other gateway, because one of several may be private.
 	usesSharedAddresses := len(p.addresses) == 0
 	isSecondaryGateway := p.gateway.label != ""
 	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
@@ -154,7 +159,7 @@ func (p *classPlan) whyNotAdopted() string {
 
 // chooseRedirectMode returns the HTTPS redirect setting with which the fewest Ingresses must be copied. It applies to all classes.
 func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
-	if c.redirects != "" { // an earlier product has chosen
+	if c.redirects != "" { // The setting is global, and the conversion of an earlier product has already chosen it.
 		return c.redirects
 	}
 	var fewest int
@@ -163,8 +168,8 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 		for _, p := range plans {
 			count += len(p.findCopies(mode))
 		}
-		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then
-		// wins, so that an Ingress that is added later is redirected as it would have been.
+		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then wins, so
+		// that an Ingress that is added later is redirected as the old gateway would have done.
 		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
 		winsTie := count == fewest && matchesInstallation
 		if i == 0 || count < fewest || winsTie {
@@ -196,8 +201,9 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	return copyReasons
 }
 
-// spreadCopiesThroughHosts adds the Ingresses that share a host with a copy, because a host is served either by Ingresses or by routes.
-// Their other hosts may in turn affect further Ingresses, so it repeats until nothing changes.
+// spreadCopiesThroughHosts adds to copyReasons the Ingresses that share a host with a copy, because headgate serves a host either with
+// Ingresses or with routes, but never with both. The added Ingresses may share other hosts with further Ingresses, so the loop repeats
+// until nothing changes.
 func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 	for {
 		countBefore := len(copyReasons)
@@ -215,8 +221,9 @@ func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 	}
 }
 
-// hostsOfIngress returns the hosts of an Ingress and of its converted routes. They can differ. Suppose that an Ingress without a host
-// won a path of shop.example in the old gateway. The converter has then given it an additional route for that host.
+// hostsOfIngress returns the hosts of an Ingress and of its converted routes. They can differ. Suppose that an Ingress names no host, and
+// that the old gateway preferred it for some path of shop.example. To reproduce that, the converter has given it an additional route for
+// shop.example.
 func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	for _, path := range pathsOf(o) {
 		hosts = append(hosts, path.host)
@@ -227,7 +234,8 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	return hosts
 }
 
-// hostsOfCopies maps each host that copies serve to one of their source objects. "" stands for the catch-all host.
+// hostsOfCopies returns the hosts that converted routes will serve. It maps each host to an input object from which such a route was made.
+// "" stands for the catch-all host.
 func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Object {
 	copyByHost := map[string]*Object{}
 	var redirects []*Route
@@ -248,8 +256,9 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 			}
 		}
 	}
-	// Ingresses get their HTTPS redirect from a setting. As soon as there is any copy, the redirect of port 80 is needed as a route too,
-	// and that route takes the catch-all host.
+	// The old gateway may redirect all of port 80 to HTTPS. Ingresses that stay in place get that redirect from a setting, but copies need the
+	// converted redirect route. So that route is only written if there is some copy. It has no hostnames, so it then occupies the catch-all
+	// host.
 	if len(copyByHost) > 0 && len(redirects) > 0 {
 		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
@@ -261,13 +270,15 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
 	}
+	// If the edge hosts also serve real Ingresses of ingress-nginx, they cannot ignore its annotations (see unusedPrefix).
 	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
 	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.sourcesWithoutCheck, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
-	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones.
+	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones. Two rules have equal signatures if they
+	// have the same policies.
 	var policySignatures []string
 	for _, r := range p.routesOf(o) {
 		if why := p.whyListenerNeedsCopy(r); why != "" {
@@ -308,6 +319,7 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 			standardPort = 443
 		}
 		hasOwnCertificate := l.Secret.Name != "" && l.Secret != p.gateway.DefaultCertificate
+		// The listener's Secret can only be used in place if some Ingress of the host lists it in spec.tls.
 		lacksCertificate := func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }
 		switch {
 		case l.Gateway != p.gateway.label:
@@ -321,7 +333,8 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 	return ""
 }
 
-// secretsFor returns the Secrets that the Ingresses of a host name for it. A TLS entry without a Secret gives a key without a name.
+// secretsFor returns the Secrets that the Ingresses of a host list for it in spec.tls. A TLS entry without a secretName is included, as a
+// key with an empty Name.
 func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 	for _, o := range p.ingresses {
 		if !slices.ContainsFunc(pathsOf(o), func(path ingressPath) bool { return path.host == host }) {
@@ -353,7 +366,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 	}
 	key := serviceOf(r, &rule.BackendRefs[0].BackendObjectReference)
 	service := p.Find("Service", key.Namespace, key.Name)
-	serviceNeedsEdit := p.Services[key] != nil
+	serviceNeedsEdit := p.Services[key] != nil // The converter has requested an annotation or an appProtocol for the Service.
 	serviceRestrictsAccess := service != nil && hasAccessControl(service)
 	if serviceNeedsEdit || serviceRestrictsAccess {
 		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
@@ -363,7 +376,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 
 // writeClass adds the class to the configuration, and attaches the policies of its Ingresses.
 func (p *classPlan) writeClass() {
-	// Shadow leaves writing the status of the Ingresses to the old controller until --take-over.
+	// With Shadow, headgate serves the Ingresses but does not write their status. The old controller keeps doing that until --take-over.
 	class := config.IngressClass{Name: p.classNames[0], Aliases: p.classNames[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
 		if why := p.copyReasons[o]; why != "" {
@@ -373,7 +386,8 @@ func (p *classPlan) writeClass() {
 		class.WatchIngressWithoutClass = class.WatchIngressWithoutClass || ClassOf(o) == ""
 		p.adoptIngress(o)
 	}
-	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
+	// class.Except must list every Ingress of the class that is not served in place. Besides the copied ones, those are the Ingresses from
+	// which no route was made, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
 		if classIncludes(class, ClassOf(o)) && !p.Adoption.Includes(o) && !isACMESolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
@@ -388,6 +402,7 @@ func (p *classPlan) writeClass() {
 			p.RequestSetting(p.installation.From, "defaultCertificate", secret.String())
 		}
 	}
+	// If the class uses the shared addresses, only one Gateway may use them too: the one with the copies of this class. Record which it is.
 	if len(p.addresses) == 0 {
 		p.sharedAddressGateway = p.gateway
 	}
@@ -403,7 +418,8 @@ func (p *classPlan) adoptIngress(o *Object) {
 		o.Get("metadata.name").Note("%s", note)
 	}
 	for _, r := range p.routesOf(o) {
-		// Find any rule that is no HTTPS redirect. whyCopied has checked that all such rules have the same policies.
+		// The policies come from the first rule that is not an HTTPS redirect, so the loop returns once it has found that rule. whyCopied has
+		// checked that all such rules have the same policies.
 		ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) })
 		if ruleIndex < 0 {
 			continue
@@ -411,17 +427,20 @@ func (p *classPlan) adoptIngress(o *Object) {
 		rule := r.Rules[ruleIndex]
 		inherited := p.classPolicies()
 		ingressPolicies := slices.DeleteFunc(r.policiesOf(rule), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
-		// If the converted rule fails closed, the Ingress must do so too.
+		// If the converted rule fails closed, the Ingress must do so too. Each of the old gateway's annotations (findings) gets an entry in
+		// headgate.yaml that declares it replaced. Without that, the daemon would make the Ingress fail closed.
 		p.attachTo(o, attachment{policies: ingressPolicies, closed: rule.closed, findings: p.foreignAnnotations(o)})
 		return
 	}
 }
 
-// foreignAnnotations returns the annotations of an object that headgate does not enforce.
+// foreignAnnotations returns the old gateway's annotations on an object that the daemon would report as access control that it cannot
+// enforce.
 func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 	values := map[string]string{}
 	for _, name := range o.Annotations("") {
-		// The conversion has reviewed only the annotations of its own product. Those of others stay unmapped, and fail closed.
+		// This conversion has reviewed only the annotations of its own product, so only those may be declared replaced. The annotations of other
+		// products still make the Ingress fail closed.
 		if hasAnyPrefix(name, c.product.Annotations) {
 			values[name] = o.Annotation(name).peekText()
 		}

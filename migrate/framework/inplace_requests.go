@@ -14,8 +14,9 @@ import (
 // "copied", which means converted to HTTPRoutes. Sample requests are routed as the old gateway would and as headgate would, and the
 // results are compared.
 //
-// A classPlan holds one installation of the old gateway. p.ingresses are its Ingresses, and p.gateway.routes are the converted routes,
-// which stand in for the old gateway's behavior.
+// A classPlan, p, describes one installation of the old gateway, and p.ingresses are its Ingresses. The old gateway itself is not available
+// for the comparison. But its objects have already been converted to routes that reproduce its behavior (p.gateway.routes). So "the old
+// gateway's rule" for a request is the converted rule that gets the request.
 
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
@@ -53,7 +54,7 @@ func pathsOf(ingress *Object) (paths []ingressPath) {
 type comparison struct {
 	// conflict is the first difference that forbids serving the Ingress in place, or "".
 	conflict string
-	// notes lists the harmless differences, which admit no client that was rejected before.
+	// notes is the set of messages about harmless differences. A difference is harmless if it admits no client that was rejected before.
 	notes map[string]bool
 }
 
@@ -73,23 +74,23 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			return result
 		}
 		pathsOnHost := p.ingressPathsOnHost(ownPath.host)
-		redirects := mode == redirectAlways
+		redirects := mode == redirectAlways // whether headgate redirects this host's HTTP requests to HTTPS
 		if mode == redirectWithTLS {
-			redirects = len(p.secretsFor(ownPath.host)) > 0
+			redirects = len(p.secretsFor(ownPath.host)) > 0 // some Ingress lists the host in spec.tls
 		}
 		for _, path := range p.samplePaths(ownPath.host, pathsOnHost) {
 			inHeadgate := matchInHeadgate(pathsOnHost, path)
 			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
-			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
-			// The redirect of a whole port to HTTPS does not count as such an object.
+			// Suppose that no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route. That only gets
+			// a note. A route that merely redirects a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
 			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
 			if inHeadgate.ingress != ingress && !oldHTTPRule.comesFrom(ingress) && !oldHTTPSRule.comesFrom(ingress) {
-				continue // The request concerns only other objects.
+				continue // The request concerns this Ingress in neither gateway.
 			}
 			request := sample{host: ownPath.host, path: path, inHeadgate: inHeadgate, redirected: redirects}
 			p.compareSchemes(&result, request, oldHTTPRule, oldHTTPSRule)
@@ -116,7 +117,8 @@ type sample struct {
 	redirected bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS.
+// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS, and records the differences in result. If headgate
+// serves the request, both gateways must agree on whether it is served over plain HTTP. The backends are then compared for each scheme.
 func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
 	if isServedNow := s.inHeadgate.ingress != nil; isServedNow {
@@ -133,7 +135,7 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	if wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPRule)
 	}
-	// Compare HTTPS too, unless the old gateway served the request over HTTP only.
+	// Compare HTTPS too. The exception is a request that the old gateway served only over HTTP: serving it over HTTPS as well is harmless.
 	if oldHTTPSRule.rule != nil || !wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPSRule)
 	}
@@ -175,7 +177,8 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	if servedNow && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
 		return
 	}
-	// The request now gets 404, or goes to another backend with the same policies. Two causes for that count as harmless.
+	// The old gateway served the request. In headgate, it gets 404, or goes to another backend with the same policies. That is a conflict,
+	// except in the following two cases.
 	switch {
 	case oldRule.matchedOnlyAsStringPrefix(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
@@ -187,8 +190,9 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	}
 }
 
-// samplePaths returns request paths at and around the boundaries of a host's paths, and of all converted rules that may get its
-// requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and /~/admin.
+// samplePaths returns the request paths to try on a host. Routing can only change at a configured path, so the samples lie at and around
+// the paths of the host's Ingresses, and of all converted rules that may get its requests. For /admin, the samples are /admin, /admin/,
+// /admin/~, /admin~ and /~/admin. The "~" is a literal character that stands in for any other text, such as ".php".
 func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	var boundaries []string
 	for _, path := range paths {
@@ -218,7 +222,8 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	return slices.Compact(samples)
 }
 
-// matchInHeadgate prefers an exact path, and then the longest prefix. It returns the zero value if no path matches.
+// matchInHeadgate returns the Ingress path to which headgate would give a request. An exact path wins, and otherwise the longest prefix. It
+// returns the zero value if no path matches.
 func matchInHeadgate(paths []ingressPath, request string) (best ingressPath) {
 	for _, p := range paths {
 		if p.exact && p.path == request {
@@ -235,8 +240,8 @@ func hasPathPrefix(request, prefix string) bool {
 	return strings.HasPrefix(request+"/", strings.TrimSuffix(prefix, "/")+"/")
 }
 
-// oldGatewayRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
-// first. Among its rules, an exact path goes before a pattern, a pattern before a prefix, and a longer one before a shorter one.
+// oldGatewayRule returns the converted rule that gets a GET request without special headers. It ranks the converted rules as headgate does.
+// The most specific hostname wins. Within it, an exact path beats a regex, a regex beats a prefix, and a longer path beats a shorter one.
 func (p *classPlan) oldGatewayRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
 	isIngressListener := func(l Listener) bool {
 		onIngressPort := l.Port == 80 || l.Port == 443
@@ -328,8 +333,9 @@ func redirectsToHTTPS(rule *Rule) bool {
 	return toHTTPS && keepsHostAndPath && toDefaultPort
 }
 
-// policySignature returns a text that is equal for two rules if they have the same policies, compared by pointer, and if either both
-// or neither of them reject all requests (closed).
+// policySignature returns a text that is equal for two rules if they have the same access control. It consists of the rule's flag "closed",
+// which means that the rule rejects all requests, and the pointers to its policies. Pointers are enough, because the conversion reuses one
+// Policy for the same name and spec.
 func (r *Route) policySignature(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {
@@ -340,7 +346,8 @@ func (r *Route) policySignature(rule *Rule) string {
 
 func (r *Route) policiesOf(rule *Rule) []*Policy { return slices.Concat(r.Policies, rule.Policies) }
 
-// ingressPolicySignature returns the policySignature of the first rule of an Ingress that is not an HTTPS redirect.
+// ingressPolicySignature returns the policySignature that an Ingress would have if it were served in place. All paths of an Ingress get the
+// same policies, so it takes the first converted rule that is not an HTTPS redirect.
 func (p *classPlan) ingressPolicySignature(o *Object) string {
 	for _, r := range p.routesOf(o) {
 		for _, rule := range r.Rules {

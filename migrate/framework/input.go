@@ -22,19 +22,22 @@ const FromAnnotation = foreign.FromAnnotation
 // Object is a Kubernetes object in the input of a migration. Its embedded Field is the whole manifest.
 //
 // A Field is a position in the manifest: Get("metadata.annotations") follows a dotted path, and Key follows a single key. The object
-// records which fields a converter has read, so that the report can list the others. peekText reads a value without such a record.
+// records which fields a converter has read, so that the migration report can list the others. peekText reads a value without such a
+// record. A "finding" is a message about a field in that report.
 type Object struct {
 	Field
 	APIVersion, Group, Kind, Namespace, Name string
-	// Origin is its file and line, or "" in a cluster.
+	// Origin is the file and line that the object was read from, or "" if it was read from a cluster.
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
 	// UnreliableReason explains why the cluster's version of the object may differ from this one, for example because the input has two
-	// versions of a ConfigMap. Most ConfigMaps have nothing to do with the gateway, so it is reported only if a converter reads the object.
+	// versions of a ConfigMap. Many such objects have nothing to do with the gateway, so the reason is reported only if a converter reads the
+	// object.
 	UnreliableReason string
 
-	// These are sets of field paths. Converting spec.tls adds "spec.tls" to the first, and its parents "spec" and "" to the second.
+	// These are sets of field paths. For example, converting spec.tls adds "spec.tls" to convertedPaths. It adds the parents "spec" and "",
+	// which is the root of the object, to visitedParents.
 	convertedPaths, visitedParents map[string]bool
 	findings                       []*finding      // messages about its fields, for the migration report
 	accepted                       report.Accepted // the findings that the user has accepted with --accept
@@ -72,7 +75,7 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	return o
 }
 
-// Touched reports whether any field was read, or has a finding.
+// Touched reports whether any field was read, or has a finding. Either marks the root of the object, "", as a visited parent.
 func (o *Object) Touched() bool { return o.visitedParents[""] }
 
 // Copy returns a deep copy of the manifest, with its namespace filled in.
@@ -101,8 +104,8 @@ type Input struct {
 	FetchSecret func(snapshot.Key) Map
 	// Findings are about the input itself.
 	Findings []report.Finding
-	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by origin. Any route that the text
-	// mentions fails closed.
+	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by its place in the input. Any route that the text
+	// mentions fails closed, because it may be a target.
 	UnparsablePolicies map[string]string
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
@@ -111,12 +114,13 @@ type Input struct {
 	objects      map[objectID]*Object
 	sortedByKind map[string][]*Object // by kind; filled on demand
 	secrets      map[snapshot.Key]*Object
-	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
+	// secretLines holds the lines of the Secrets that a converter has read. They are redacted in the output. disclosed holds the exceptions:
+	// harmless values, such as a token issuer, that the user has allowed with --with-secrets.
 	secretLines, disclosed map[string]bool
 	accepted               report.Accepted // the findings that the user has accepted with --accept
 }
 
-// NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
+// NewInput returns an empty Input. It accepts Secrets, and the kinds that are needed to migrate from the given gateway products.
 func NewInput(products []Product) *Input {
 	return &Input{
 		UnparsablePolicies: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
@@ -125,12 +129,13 @@ func NewInput(products []Product) *Input {
 	}
 }
 
-// Reads reports whether objects of a kind, in any group, are kept.
+// Reads reports whether Add stores objects of a kind, in any API group.
 func (in *Input) Reads(kind string) bool {
 	return slices.ContainsFunc(in.kinds, func(k Kind) bool { return k.Kind == kind })
 }
 
-// Add stores an object. If two have the same kind and name, the first one is used.
+// Add stores an object, unless its kind is not needed or an earlier migration has written it. If two objects have the same kind, namespace
+// and name, the first one is used.
 func (in *Input) Add(o *Object) {
 	if o.Annotation(FromAnnotation).Exists() || o.Name == "" {
 		return
@@ -158,12 +163,14 @@ func (in *Input) Add(o *Object) {
 		in.objects[key] = o
 		delete(in.sortedByKind, o.Kind)
 	} else if o.Origin != "" && report.CompactJSON(first.Copy()) != report.CompactJSON(o.Copy()) {
-		// A file has another version of the object, whose JSON differs.
+		// o comes from a file, and differs from the version that is already stored.
 		first.reportDuplicate(o, in.kinds[at])
 	}
 }
 
-// reportDuplicate reports a second, different version of an object, which is ignored.
+// reportDuplicate reports that the input has a second, different version of o. The migration converts o and ignores other, but cannot know
+// which of them the cluster has. Depending on the kind and on the difference, the routes that depend on o fail closed, or the user gets at
+// most a warning.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
@@ -171,7 +178,8 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 		wholeObject.FailClosed(message, other.Origin) // The affected routes reject all requests.
 		return
 	}
-	// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
+	// Most objects of the following kinds have nothing to do with the gateway. So only record the duplicate here. It can be reported later, if
+	// the object is read.
 	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
 	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // the policies themselves, Services and workloads
 	if isReadForNetworkPolicies || slices.Contains(generalKinds, o.Kind) {
@@ -185,7 +193,8 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	}
 }
 
-// differsInProductAnnotation reports whether two versions differ in an annotation of a gateway product, which may restrict access.
+// differsInProductAnnotation reports whether two versions differ in an annotation of a gateway product, such as konghq.com/plugins. Such an
+// annotation may restrict access.
 func (o *Object) differsInProductAnnotation(other *Object) bool {
 	const anyPrefix = ""
 	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
@@ -197,15 +206,18 @@ func (o *Object) differsInProductAnnotation(other *Object) bool {
 
 // mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
 func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
+	// Two kinds of object are assumed not to: an object of Gateway API that is not a route, such as a Gateway, and an object whose kind lists
+	// the whole spec in Harmless, the fields that never restrict access.
 	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
 	specIsDeclaredHarmless := slices.Contains(kind.Harmless, "spec")
 	if isGatewayAPINonRoute || specIsDeclaredHarmless {
 		return false
 	}
+	// For another product's policy, a route or a custom resource, any difference may concern access control.
 	if _, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind); isPolicy || o.Kind != "Ingress" {
 		return true
 	}
-	// An Ingress has its access control in its annotations.
+	// That leaves the Ingress, which has its access control in its annotations.
 	annotationsOf := func(x *Object) string { return report.CompactJSON(x.Get("metadata.annotations").value) }
 	return annotationsOf(o) != annotationsOf(other)
 }
@@ -269,14 +281,14 @@ func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 // objects, and short values, which would match by chance.
 func (in *Input) Redactor() *strings.Replacer {
 	const minLength = 8
-	var public strings.Builder
+	var public strings.Builder // the text of all objects other than Secrets; it is only needed if there is something to hide
 	for _, o := range in.objects {
 		if len(in.secretLines) > 0 {
 			public.WriteString(report.CompactJSON(o.value))
 		}
 	}
 	var pairs []string
-	// Reverse order replaces a longer line before its own prefix.
+	// The replacer prefers earlier pairs. In reverse sorted order, a line comes before any shorter line that is a prefix of it.
 	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.secretLines))) {
 		if len(line) >= minLength && !in.disclosed[line] && !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")

@@ -38,15 +38,15 @@ type notes struct {
 	unreadablePolicies map[string]string
 }
 
-// add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is lost.
+// add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is left out.
 func (n *notes) add(level report.Level, subject, format string, args ...any) {
 	n.findings = append(n.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
 }
 
-// recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
-// text mentions will fail closed.
+// recordUnreadablePolicy records the text of a document that could not be read, if its kind is a policy that may restrict access. The
+// migration cannot tell which routes such a policy protects, so it makes every route that the text mentions fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
-	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic.
+	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic, and so cannot restrict access.
 	const unknownAPIVersion = ""
 	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadablePolicies: map[string]string{origin: text}})
@@ -97,7 +97,8 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, collector 
 		// Pad the document with newlines, so that errors have the file's line numbers.
 		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
 		parsed, fault := manifests.Split(name, padded)
-		// "{{" may also occur in a valid manifest, such as in an alerting rule. So it takes a syntax error or another sign too.
+		// "{{" may also occur in a valid manifest, such as in an alerting rule. So a document counts as a template only if it also has a syntax
+		// error, or another sign of a template.
 		isHelmTemplate := bytes.Contains(text, []byte("{{")) && (fault != nil || suggestsHelmTemplate(parsed, name, fileRole))
 		switch {
 		case isHelmTemplate:
@@ -129,6 +130,8 @@ func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role
 	if slices.ContainsFunc(parsed, lacksRealName) {
 		return true
 	}
+	// A file that a kustomization lists is meant to be a manifest. Any other file is a template if it has no object, or if it is in the folder
+	// "templates", as in a Helm chart.
 	if fileRole != foundInFolder {
 		return false
 	}
@@ -196,10 +199,10 @@ func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 	fewestTypos := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
-		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
+		// A kind for UDP is not a typo of its twin for TCP, although the names differ in only two letters, as UDPIngress and TCPIngress do.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
-		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind)
+		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind) // if both differ, it is probably an unrelated kind
 		if typos < fewestTypos && !otherProtocol && groupOrKindIsRight {
 			closest = k
 			fewestTypos = typos

@@ -31,13 +31,14 @@ type Files struct {
 	Repository Repository
 	// SkippedFolders were not added, although they may hold overlays. The report names them.
 	SkippedFolders []string
-	// KeepVariables leaves a ${NAME} without a value alone, unless the input uses Flux. It may be a variable of a shell or of nginx.
+	// KeepVariables leaves a ${NAME} without a value as it is, because it may be a variable of a shell or of nginx. Otherwise it is taken for
+	// a variable that is filled in at deployment; see Read. The option has no effect if the input uses Flux.
 	KeepVariables bool
 	// ReportAllSyntaxErrors also reports invalid YAML in documents that do not look like a route or a policy.
 	ReportAllSyntaxErrors bool
 
-	// content holds the files by their absolute paths. addedFiles lists the paths that were passed to Add, in order, and displayNames has
-	// the name that the user wrote for each.
+	// content holds every file that was added or read from the Repository, by its absolute path. addedFiles lists only the paths that were
+	// passed to Add, in order, and displayNames has the name that the user wrote for each of them.
 	content      map[string][]byte
 	addedFiles   []string
 	displayNames map[string]string
@@ -47,13 +48,13 @@ type Files struct {
 	// sources has the document from which each object of the input was made.
 	sources map[*framework.Object]Document
 
-	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value gets a placeholder, so that its object
-	// can still be parsed and converted. The output then has the variable again.
+	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value is replaced by a placeholder, a made-up
+	// value with which its object can still be parsed and converted.
 	configMapVariables map[string]string // the values from the ConfigMaps that Flux references
-	placeholders       map[string]string
-	nextPlaceholder    int             // the number of the next placeholder
-	variablesInOutput  map[string]bool // the variables whose placeholders occur in routes or policies
-	usesFlux           bool            // whether any file mentions a Flux Kustomization
+	placeholders       map[string]string // by the variable's name
+	nextPlaceholder    int               // the number of the next placeholder
+	variablesInOutput  map[string]bool   // the variables whose placeholders occur in routes or policies
+	usesFlux           bool              // whether any file mentions a Flux Kustomization
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -87,8 +88,10 @@ func (f *Files) Add(name string, content []byte) {
 	}
 }
 
-// Read builds all files, and adds the resulting objects to in. Variables without a value are replaced by placeholders. The returned
-// Replacer turns the placeholders in the output back into those variables.
+// Read builds the kustomizations among the files, and adds the objects that would be deployed to in.
+//
+// A variable without a known value, such as ${DOMAIN}, is replaced by a placeholder. Apply the returned Replacer to the output of the
+// migration, to turn each placeholder back into its variable.
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.input = in
 	for _, folder := range f.SkippedFolders {
@@ -100,7 +103,8 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.sources = map[*framework.Object]Document{}
 	f.usesFlux = slices.ContainsFunc(f.addedFiles, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
-	// Collect the objects of all builds, and then those of the files that no build uses.
+	// Collect the objects of all builds, and then those of the files that no build uses. A build is the result of running Kustomize on one
+	// folder.
 	builds := f.buildAll()
 	fileNotes := &notes{} // collects findings for the migration report
 	deployed := filesOf(builds)
@@ -115,14 +119,16 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.readLooseFile(file, fileNotes)
 		}
 	}
-	// Drop the objects with a misspelt kind, and pass all findings on to the input.
+	// Drop the objects with a misspelt kind, and add all collected findings to the migration report.
 	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, fileNotes) })
 	for _, finding := range fileNotes.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
-	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
-	// Two overlays of one base can give the same object. If one of them does not build, its patch might have restricted access, so the
-	// object must fail closed. The input keeps the first of two equal objects, so add the unreliable objects first.
+	// The input gets the raw text of each policy that could not be parsed. The migration makes the routes that this text mentions fail closed.
+	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies)
+	// Add the unreliable objects first, because the input keeps only the first of two objects with the same name. For example, two overlays
+	// produce the same Ingress, and one of them does not build. Its patch might have restricted access, so the unreliable Ingress must be the
+	// one that is kept, and that fails closed.
 	for _, d := range f.documents {
 		if d.UnreliableReason != "" {
 			f.addObject(d)
@@ -147,7 +153,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), wasAdded)
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, fileNotes)...)
-	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
+	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) { // mention the file only if it has routes or policies
 		fileNotes.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
 	}
 }
@@ -155,7 +161,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
 func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
-	// The file may not be a manifest at all. parseFile records errors as findings.
+	// The role foundInFolder tells parseFile that the file may not be a manifest at all. parseFile records errors in fileNotes.
 	objects, _ := f.parseFile(file, content, foundInFolder, fileNotes)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
@@ -178,15 +184,17 @@ func (f *Files) addObject(d Document) {
 		markValuesAsIncomplete(manifest, d.UnreliableReason)
 	}
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
-	o.Namespace = d.Key.Namespace
+	o.Namespace = d.Key.Namespace // for NewObject, the namespace is only a default, but here it must override the manifest's own
 	if d.UnreliableReason != "" {
 		if f.affectsRouting(o.Kind) || o.Kind == "Service" {
-			o.Get("metadata.name").FailClosed("%s", d.UnreliableReason) // the routes that depend on the object fail closed
+			// FailClosed adds a finding for a field, here the object's name, and makes the routes that depend on the object fail closed.
+			o.Get("metadata.name").FailClosed("%s", d.UnreliableReason)
 		} else {
 			o.UnreliableReason = d.UnreliableReason // only reported if a converter reads the object
 		}
 	}
-	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
+	// Record which variables the converted routes and policies will contain, so that the report can list them. FromAnnotation marks an object
+	// that an earlier migration has written, and such an object does not count.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
 		f.recordUsedPlaceholders(string(d.JSON))
 	}
@@ -194,9 +202,11 @@ func (f *Files) addObject(d Document) {
 	f.input.Add(o)
 }
 
-// markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the old gateway, and its unknown values may restrict
-// access to all routes. The migration already makes those routes fail closed if it cannot resolve an entry of valuesFrom. So this
-// function adds such an entry, whose text is the reason.
+// markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the gateway that the user migrates from, such as
+// ingress-nginx. Its unknown Helm values may restrict access to all routes, so those routes must fail closed.
+//
+// The migration already makes them fail closed if it cannot resolve an entry of spec.valuesFrom. So this function appends such an entry:
+// the plain string reason, where a reference to a ConfigMap or Secret belongs.
 func markValuesAsIncomplete(release framework.Map, reason string) {
 	if spec, found := release["spec"].(framework.Map); found {
 		sources, _ := spec["valuesFrom"].([]any)

@@ -30,8 +30,8 @@ var harmlessOption = regexp.MustCompile(`^(kong-admin|admission-webhook|election
 	`gateway-api-controller-name|metrics-|health-|update-status|proxy-(sync|timeout)|apiserver-|dump-|` +
 	`(feature-gates|anonymous-reports|profiling|sync-period|kubeconfig)$)`)
 
-// readControllers finds the class and the namespaces of each controller. An option is a flag, or a variable such as
-// CONTROLLER_WATCH_NAMESPACE.
+// readControllers finds the class and the namespaces of each controller. A controller gets its options as flags, such as --watch-namespace,
+// or as environment variables, such as CONTROLLER_WATCH_NAMESPACE.
 func (c *converter) readControllers() {
 	for _, o := range c.Workloads() {
 		for _, container := range o.Get("spec.template.spec.containers").Items() {
@@ -63,7 +63,8 @@ func (c *converter) readControllerContainer(container framework.Field) {
 
 func (c *converter) readControllerValues(values framework.Field) {
 	controller := values.Key("ingressController")
-	// The Helm chart "ingress" nests the values.
+	// Kong also has a wrapper chart, "ingress". With that chart, the parameter values holds only the proxy's part of the release's values. The
+	// controller's part is under the key "controller", so look it up from the root of the release.
 	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 		controller = wrapped
 	}
@@ -83,8 +84,8 @@ func (c *converter) readControllerValues(values framework.Field) {
 	}
 }
 
-// addController records which class and namespaces one controller serves, and reports its unknown options.
-// Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
+// addController records which class and namespaces one controller serves, and reports its unknown options. from is the container or the
+// Helm values that describe the controller. Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
@@ -123,7 +124,7 @@ func (c *converter) readProxies() {
 			settings[strings.ToLower(name)] = values.Key("env").Key(name)
 		}
 		c.readSettings(values.Key("env"), settings)
-		if values.Get("deployment.kong.enabled").Peek() != false { // a release may have only the controller
+		if values.Get("deployment.kong.enabled").Peek() != false { // The proxy is enabled unless the release has only the controller.
 			for _, s := range c.ChartExposure(values, values.Key("proxy")) { // like ReadExposure, but from the Helm values
 				c.readSourceRanges(s.Field)
 			}
@@ -135,8 +136,8 @@ func (c *converter) readProxies() {
 	}
 }
 
-// isKongProxy reports whether a workload with these settings serves client traffic. Without proxy_listen, Kong uses its default
-// listener, and the setting database then shows that the workload is Kong at all.
+// isKongProxy reports whether a workload with these KONG_* settings serves client traffic. If proxy_listen is set, it decides. Otherwise
+// Kong uses its default listener, so the only question is whether the workload is Kong at all. The setting "database" shows that it is.
 func isKongProxy(settings map[string]framework.Field) bool {
 	if listen, isSet := settings["proxy_listen"]; isSet {
 		return peekText(listen) != "off"
@@ -144,8 +145,8 @@ func isKongProxy(settings map[string]framework.Field) bool {
 	return settings["database"].Exists()
 }
 
-// readSettings converts the settings of kong.conf. A setting that is read from elsewhere, as with valueFrom, is present with an empty
-// value.
+// readSettings converts the settings of kong.conf, and attaches its findings to the input field at. settings maps each lower-case name to
+// the field with its value. That value is empty if the variable gets it from elsewhere, as with valueFrom.
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
 	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -153,7 +154,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
 				name)
 		} else {
-			remaining[name] = framework.Setting{}
+			remaining[name] = framework.Setting{} // ListUnknown needs only the name.
 		}
 	}
 	c.ListUnknown(at, remaining, harmlessSetting) // reports the remaining settings for review
@@ -186,8 +187,10 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 // readSourceRanges converts loadBalancerSourceRanges of the proxy's Service, or of its Helm values, into a policy.
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
-		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP instead.
-		// A second list cannot be converted either, because all routes get the same single policy.
+		// The ranges cannot be converted in two cases:
+		//   - headgate trusts a proxy in front of it. The ranges check the connection's source, but the policy would then check the
+		//     forwarded client IP instead.
+		//   - An earlier list of ranges has been converted already. All routes share one such policy, so there is no room for a second.
 		if c.trustsProxy || len(c.sourceRangePolicies) > 0 {
 			c.CloseAll(ranges,
 				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")

@@ -70,8 +70,10 @@ func (r *rule) globalPlugins() []*framework.Object {
 	})
 }
 
-// mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients. That is narrower than not being harmless:
-// transformers and size limits must not be dropped, but they do not decide who has access.
+// mayRestrict reports whether a plugin is enabled, and may decide who has access. There are three classes of plugins:
+//   - Harmless plugins (isHarmless), such as cors. A route may be served without them.
+//   - Transformers and size limits. A route must not be served without them, but they do not decide who has access.
+//   - All others. Only for these does mayRestrict return true.
 func mayRestrict(plugin *framework.Object) bool {
 	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
@@ -114,8 +116,8 @@ func (r *rule) readRoutePlugins() (plugins []*framework.Object, reportAt framewo
 	return plugins, reportAt
 }
 
-// isConsumerScoped reports whether a consumer or a consumer group references the plugin too. Kong then applies it only to that
-// consumer's requests on this route.
+// isConsumerScoped reports whether a plugin of this route is also referenced by a consumer or a consumer group. Kong then applies the
+// plugin only to that consumer's requests on this route.
 func (r *rule) isConsumerScoped(plugin *framework.Object) bool {
 	if plugin.Labels["global"] == "true" {
 		return false
@@ -156,10 +158,12 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 	maps.Copy(r.plugins, chosenByType)
 }
 
-// kongMaySkipClusterPlugin reports whether it is doubtful that Kong loads a KongClusterPlugin for this rule. That is so if the plugin
-// belongs to another class, or if it has no class and would displace another plugin of its type.
+// kongMaySkipClusterPlugin reports whether it is uncertain that Kong applies a KongClusterPlugin to this rule. There are two such cases:
+//   - The plugin belongs to another ingress class.
+//   - The plugin has no class, and would override another plugin of its type. If Kong does not load it, the other plugin applies, and
+//     choosing the wrong one of the two could weaken access control.
 func (r *rule) kongMaySkipClusterPlugin(plugin *framework.Object, pluginType string) bool {
-	inEffect := r.plugins[pluginType]
+	inEffect := r.plugins[pluginType] // the plugin of this type from an earlier level, or nil
 	if plugin.Kind != kindClusterPlugin || plugin == inEffect {
 		return false
 	}
@@ -204,7 +208,9 @@ func (r *rule) applyPlugins() {
 }
 
 // reportUnreadConfig reports the settings in a plugin's config that its converter has not read.
-// Outside of config, it accepts instance_name and checks protocols. Any other field that stays unread makes the routes fail closed.
+//
+// It also handles two fields outside of config: instance_name has no effect, and protocols must include both http and https. The framework
+// makes the routes fail closed if any other field outside of config stays unread.
 func reportUnreadConfig(plugin *framework.Object) {
 	plugin.Key("instance_name").AcceptText()
 	if field := plugin.Key("protocols"); field.Exists() {

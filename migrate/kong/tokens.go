@@ -19,14 +19,15 @@ import (
 // signer is a consumer's JWT credential.
 type signer struct {
 	issuer string
-	// file is the key's name in the generated Secret. Its extension tells the policy the type of the key.
+	// file is the name of the key's entry in the generated Secret: key.pem or key.hmac. The extension tells headgate the type of the key.
 	file   string
 	keyRef framework.Value // where the signing key is stored: the Secret, and its entry (Key)
 }
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
-	// Kong stores the issuer in the entry "key". The signing key is a public key, or a shared secret for HS256 and its relatives.
+	// Despite its name, the entry "key" of Kong's Secret holds the issuer. The signing key is in the entry "rsa_public_key", or, for HS256 and
+	// its relatives, in the entry "secret". The code prepares the first case, and overwrites the result in the second.
 	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
 	s.keyRef.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
@@ -36,12 +37,12 @@ func readSigner(data map[string]string, secretRef framework.Value) (signer, bool
 		s.keyRef.Key = "secret"
 		_, err = jwk.FromSecret([]byte(data[s.keyRef.Key]))
 	}
-	// The issuer appears in the output, so it must differ from the secret.
+	// The issuer is written into the EdgePolicy. If it were equal to the shared secret, the policy would reveal that secret.
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
-// convertJWT creates one authentication method for each credential that the acl plugin allows. Each issuer then has only its own key, so
-// no consumer can sign tokens for another.
+// convertJWT creates the authentication methods for the credentials of those consumers that Kong's acl plugin allows, if the rule has one.
+// Each method pairs one issuer with its own key, so no consumer can sign tokens for another.
 func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
@@ -61,21 +62,23 @@ func (r *rule) convertJWT(config framework.Field) {
 		field.FailClosed("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
 	config.Key("realm").AcceptText() // marks the field as handled, whatever its value
-	// This returns false, and makes the rule fail closed, if no consumer is allowed or if there is a second authentication plugin.
+	// prepareAuthentication makes the rule fail closed, and returns false, if no consumer is allowed or if there is a second authentication
+	// plugin.
 	if !r.prepareAuthentication(len(users)) {
 		return
 	}
 	for _, user := range users {
 		for _, s := range user.signers {
-			// The issuer comes from a Secret. Unless it equals the consumer's public name, it may only be written with --with-secrets.
+			// The issuer comes from a Secret, and must be written into the policy. That is harmless if it equals the consumer's public name.
+			// Otherwise it needs the flag --with-secrets, which r.Disclose checks.
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
 				r.failClosed(r.reportField,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
 			issuerDiffersFromName = issuerDiffersFromName || s.issuer != user.name
-			// Copy the key into the namespace of the main Gateway, where the policy will be. The new Secret has the key under the
-			// entry s.file.
+			// A policy reads Secrets only from its own namespace, which will be that of the main Gateway. So copy the key into a new Secret there,
+			// under the entry s.file.
 			mainGateway := r.Gateway("")
 			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
 			secret := r.RequestSecret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
@@ -95,8 +98,10 @@ func (r *rule) convertJWT(config framework.Field) {
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
 		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
-	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
-	if issuerDiffersFromName {                                                        // iss cannot stand in for the user name
+	// The policy's `forward` block sends claims of the token to the backend as request headers. The claim iss can serve as the consumer's name
+	// only if all issuers equal their consumers' names.
+	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
+	if issuerDiffersFromName {
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}
@@ -107,7 +112,8 @@ func (r *rule) convertJWT(config framework.Field) {
 // maxMethods is the maximum number of methods in a policy's `authenticate` block.
 const maxMethods = 16
 
-// tokenPlaces returns the headers and cookies that may hold the token, in the syntax of jwt.from.
+// tokenPlaces returns the headers and cookies that may hold the token, as the field jwt.from of an EdgePolicy names them. Examples are
+// "Authorization" and "cookie:session".
 func tokenPlaces(config framework.Field) []string {
 	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() { // Kong reads a query parameter by default
 		field.Differs("a token in the query is not read, so such requests get 401")

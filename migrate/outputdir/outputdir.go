@@ -85,8 +85,11 @@ func (l lastRun) editedContent(folder, name string) (content []byte, edited bool
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
 
-// KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration
-// report, which say which edits were kept or lost. The edits of a route are dropped if the route now fails closed for a new cause.
+// KeepEdits merges the manual edits of objects.yaml into the newly generated version. It also returns findings for the migration report,
+// which say which edits were kept or lost.
+//
+// closed has the causes of this run. An edit that reopens a closed route is dropped if the route has gained a cause since the last run,
+// because the edit cannot have dealt with that cause.
 func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, []report.Finding) {
 	last := readLastRun(folder)
 	current, edited := last.editedContent(folder, ObjectsFile)
@@ -101,6 +104,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	if last.Digests[ObjectsFile] == "" {
 		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+redoHint)}
 	}
+	// This is a three-way merge of the last run's output, the edited file, and the new output.
 	merged, err := edits.Merge([]byte(last.Objects), current, generated, closed.routesWithNewCauses(last.Closed))
 	if err != nil {
 		return generated, []report.Finding{finding(report.Different, "your edits are not kept, because "+err.Error()+redoHint)}
@@ -121,8 +125,8 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	return merged.Text, findings
 }
 
-// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed has the causes that
-// close its routes. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
+// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed says why routes fail
+// closed. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
 func Write(folder string, names []string, files map[string][]byte, generated []byte, closed ClosingCauses) (backups []string, err error) {
 	last := readLastRun(folder)
 	thisRun := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
@@ -133,7 +137,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 			mode = 0o600
 		}
 		var backup string
-		// headgate.yaml is the first name, and writing it with WriteWithBackup also creates the folder.
+		// A missing file counts as not edited. headgate.yaml takes the first branch even then, because only WriteWithBackup creates the folder,
+		// and headgate.yaml is always the first name.
 		_, edited := last.editedContent(folder, name)
 		if edited || name == "headgate.yaml" {
 			backup, err = statefile.WriteWithBackup(path, files[name], mode)
@@ -148,6 +153,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		}
 		thisRun.Digests[name] = digestOf(files[name])
 	}
-	thisRun.Digests[ObjectsFile] = digestOf(generated) // hash the unedited version, so that the next run sees the edits again
+	// files has objects.yaml with the edits merged in. Record the hash of the unedited version instead, so that the next run finds the file
+	// edited, and keeps the edits again.
+	thisRun.Digests[ObjectsFile] = digestOf(generated)
 	return backups, statefile.Save(filepath.Join(folder, lastRunFile), thisRun, 0o600)
 }

@@ -29,9 +29,11 @@ type installation struct {
 	// from is the pod spec or the Helm values. If the input has neither, assumed is true and the chart's defaults are used.
 	from    framework.Field
 	assumed bool
-	// hasFlags is true if Traefik has command-line flags. It then ignores options in environment variables.
+	// hasFlags is true if Traefik has command-line flags. Traefik then ignores options in environment variables, so it does not matter if the
+	// input lacks a ConfigMap or Secret that envFrom names.
 	hasFlags bool
-	// gateway is the label of the Gateway that is generated for the installation. The first installation uses the main Gateway, "".
+	// gateway is the label that identifies the Gateway which is generated for the installation. The first installation uses the main Gateway,
+	// whose label is "".
 	gateway     string
 	entryPoints []*entryPoint
 	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
@@ -49,7 +51,7 @@ type entryPoint struct {
 	// publicPort is the port that clients use, or 0 if the entry point is not exposed.
 	publicPort, containerPort int
 	udp                       bool
-	// service names the Service that exposes the entry point, unless that is the main Service.
+	// service is set if the entry point is exposed by an additional Service that needs a Gateway of its own. It is then that Gateway's label.
 	service string
 
 	routers       []*router // for HTTP
@@ -86,7 +88,7 @@ func (t *translation) readInstallations() {
 	for _, o := range t.Workloads() {
 		in := findOrAdd(o, o.Get("spec.template.spec"), options{})
 		isProxy := t.readWorkload(in, o)
-		if !isProxy {
+		if !isProxy { // The workload only looked like Traefik, so remove the installation again.
 			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
 		}
 	}
@@ -97,10 +99,11 @@ func (t *translation) readInstallations() {
 		}
 	}
 	for i, in := range t.installations {
-		if !hasWorkloads {
+		if !hasWorkloads { // For a workload, readWorkload has already read the entry points.
 			in.readEntryPoints(in.setPortFromChart)
 		}
-		// Each further installation gets its own Gateway. If two have the same name, the namespace tells them apart.
+		// The first installation uses the main Gateway. Each further one gets a Gateway that is named after it. If two have the same name, the
+		// namespace tells them apart.
 		if i > 0 {
 			in.gateway = in.name
 		}
@@ -120,6 +123,7 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	additionalServices := values.Get("service.additionalServices")
 	for _, name := range additionalServices.Keys() {
 		service := additionalServices.Key(name)
+		// The settings can be directly under the Service's name, or under its key "spec".
 		isPrivate := framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
 		in.privateServices[strings.ToLower(name)] = isPrivate
 	}
@@ -139,10 +143,10 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 }
 
 // readExposure handles a chart whose main Service is private, for example of the type ClusterIP. There are two cases:
-//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then recorded in privateServices,
+//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then marked in privateServices,
 //     so that its ports are ignored.
-//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. ChartExposure detects that,
-//     and makes them fail closed.
+//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. The main Service stays
+//     unmarked, so t.ChartExposure is called, which makes the routes fail closed. For a public Service, that call restricts nothing.
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
@@ -161,6 +165,7 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 // traefik/whoami, which is not a proxy.
 func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	pod := in.from
+	// Keep only the containers that run Traefik.
 	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool {
 		return !strings.Contains(f.Get("image").Text(), "traefik")
 	})
@@ -181,7 +186,7 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	}
 	t.checkMounts(in, unreadableMounts)
 	in.readEntryPoints(func(e *entryPoint) {
-		exposingServices := t.ReadExposure(o)
+		exposingServices := t.ReadExposure(o) // the Services through which clients reach the workload
 		e.setPortFromServices(exposingServices, ports)
 	})
 	return len(in.entryPoints) > 0
@@ -205,7 +210,8 @@ func (in *installation) readEntryPoints(setExternalPort func(*entryPoint)) {
 
 // setPortFromChart sets an entry point's external port from the Helm values.
 func (in *installation) setPortFromChart(e *entryPoint) {
-	// "expose" refers to the main Service, and "expose.NAME" to an additional one. The first public Service counts.
+	// The option "expose" publishes the entry point on the main Service, and "expose.NAME" on the additional Service NAME. Use the first of
+	// these Services that is public.
 	exposed := e.option("expose").isTrue() && !in.privateServices["default"]
 	for _, service := range in.childNames("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).isTrue() && !exposed && !in.privateServices[service] {
@@ -219,7 +225,8 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.publicPort = cmp.Or(port, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
-		// There is no pod spec with container ports. The port has the entry point's name.
+		// Helm values have no pod spec, so the list of container ports is nil. The chart names each container port after its entry point, so a
+		// Service can still target it by that name.
 		e.setPortFromServices(in.replacementServices, nil, e.name)
 	}
 }
@@ -250,7 +257,7 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 				continue
 			}
 			e.publicPort = p.Get("port").Int()
-			// An additional Service with a web port, or for internal clients, gets a separate Gateway.
+			// An additional Service gets a separate Gateway if it has port 80 or 443, or if its name suggests that it is for internal clients.
 			needsOwnGateway := e.publicPort == 80 || e.publicPort == 443 || strings.Contains(svc.Name, "internal")
 			isMainService := i == 0
 			if !isMainService && needsOwnGateway {
@@ -259,8 +266,8 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			return
 		}
 	}
-	// No Service targets the entry point. On the host network, clients use the container port. If the input has no Services at all,
-	// assume the chart's port mapping.
+	// No Service targets the entry point. A host port, if one was found above, stays. Otherwise clients use the container port if Traefik is
+	// on the host network. Failing that, if the input has no Services at all, assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
 	if e.publicPort != 0 || e.isInternal() {
 		return
@@ -279,7 +286,7 @@ func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name ==
 // addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
 func (t *translation) addAssumedInstallation(class string) *installation {
 	in := &installation{options: defaultChartOptions(), name: cmp.Or(class, "traefik"), assumed: true}
-	if in.name != "traefik" {
+	if in.name != "traefik" { // Limit the installation to this class.
 		in.options["providers.kubernetescrd.ingressclass"] = &option{value: class}
 		in.options["providers.kubernetesingress.ingressclass"] = &option{value: class}
 	}
@@ -326,7 +333,8 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 			found = append(found, in.entryPoints[i])
 		}
 	}
-	if len(found) == 0 && !slices.Contains(names, "traefik") { // The entry point "traefik" serves Traefik's own dashboard.
+	// Warn if nothing is served. A route on the entry point "traefik" needs no warning, because that is for Traefik's own dashboard.
+	if len(found) == 0 && !slices.Contains(names, "traefik") {
 		field.Differs("clients outside the cluster reach none of its entry points")
 	}
 	return found
@@ -393,7 +401,7 @@ func (t *translation) reportUnconverted(in *installation) {
 	if len(harmless) > 0 {
 		in.from.Note("these options of Traefik are not converted: %s", strings.Join(harmless, ", "))
 	}
-	t.ListUnknown(in.from, unknown, harmlessOption)
+	t.ListUnknown(in.from, unknown, harmlessOption) // asks the user to review these options, because they might affect access control
 }
 
 // convertResponseTimeout raises headgate's read timeout if Traefik waits more than a minute for a response. The option is a duration

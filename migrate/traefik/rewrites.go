@@ -15,9 +15,11 @@ import (
 // This file converts Traefik's rewrite and redirect middlewares. Traefik can chain them and use regular expressions, but a Gateway API
 // rule has at most one such filter, which replaces a prefix or the whole path with fixed text.
 //
-// So the converter simulates the chain on sample paths around each literal that the middlewares mention. Each range of paths that behaves
-// the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into /k7q, which gives "replace /api with /".
-// The entry point is chain.branches. A step is one converted middleware; it embeds a *urlTransform, which is nil unless the middleware
+// So the converter simulates the chain on sample paths. It chooses them around each "literal", a fixed path that a middleware mentions,
+// such as /api. Each range of paths that behaves the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into
+// /k7q, which gives "replace /api with /".
+//
+// Start reading at chain.branches. A step is one converted middleware. It embeds a *urlTransform, which is nil unless the middleware
 // rewrites or redirects.
 //
 // A framework.Field is a field of the Traefik configuration. Three of its methods add a finding to the migration report: Note
@@ -25,8 +27,8 @@ import (
 
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
-	run func(*request)
-	// literalPaths and hosts are the literals in the middleware's patterns.
+	run func(*request) // applies the middleware to a request
+	// literalPaths and literalHosts are the fixed texts in the middleware's patterns, such as "/docs/" and "old.example".
 	literalPaths, literalHosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
 	needsHost bool
@@ -109,7 +111,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 			return true
 		})
 	}
-	// The only remaining kind is redirectRegex.
+	// The only remaining kind is redirectRegex. Its pattern sees the whole URL, and it redirects only if the URL changes.
 	status := redirectStatus(config.Get("permanent").Bool())
 	return newRegexTransform(config, []string{config.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 		if to := re.ReplaceAllString(r.url(), replacement); to != r.url() {
@@ -131,14 +133,15 @@ func stripMatchedPrefix(re *regexp.Regexp, r *request) bool {
 	return true
 }
 
-// redirect points the request at a new location. It clears the scheme to signal a target that is neither an HTTP URL nor a path.
+// redirect points the request at a new location. If the target is neither an HTTP URL nor a path, it clears the scheme. findRanges later
+// recognizes an invalid target by that empty scheme.
 func (r *request) redirect(to string, status int) {
 	r.redirectCode = status
 	switch u, err := url.Parse(to); {
 	case err == nil && u.Host == "" && strings.HasPrefix(to, "/"):
 		r.path = to
 	case err == nil && u.Host != "" && defaultPort(u.Scheme) != "":
-		_, rest, _ := strings.Cut(to, u.Host)
+		_, rest, _ := strings.Cut(to, u.Host) // everything after the host, including any query
 		r.scheme = u.Scheme
 		r.host = u.Hostname()
 		r.port = u.Port()
@@ -159,7 +162,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 			config.FailClosed("the regular expression is invalid")
 			return nil
 		}
-		hosts, paths, anyHost, ok := rule.ExtractLiterals(re) // anyHost means that no exact host is needed to simulate the pattern.
+		// anyHost is false if the pattern tests only a part of the hostname, as `^https://www\..*` does.
+		hosts, paths, anyHost, ok := rule.ExtractLiterals(re)
 		if !ok {
 			config.FailClosed(
 				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
@@ -185,7 +189,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 //	stripPrefix /api:    {oldPrefix: "/api", path: ""}
 //	replacePath /index:  {replacesWholePath: true, path: "/index"}
 //
-// The other fields of the embedded request describe a redirect. The zero value changes nothing.
+// So path is the replacement for oldPrefix, or for the whole path. The other fields of the embedded request describe a redirect, or hold
+// the value for X-Forwarded-Prefix. The zero value changes nothing.
 type effect struct {
 	request
 	oldPrefix         string
@@ -225,7 +230,8 @@ type simulation struct {
 	ranges []pathRange
 }
 
-// run passes a path through the steps. The result has a scheme and port only for a redirect, and a host only if the host changed.
+// run passes a request with the given path through the steps. The result keeps only what a filter needs, so that results can be compared
+// with ==. It has a scheme and a port only for a redirect, and a host only for a redirect to another host.
 func (s *simulation) run(path string) request {
 	r := s.start
 	r.path = path
@@ -270,6 +276,7 @@ func (s *simulation) literalPaths() []string {
 		if st.urlTransform == nil {
 			continue
 		}
+		// literals holds the literals of the later steps. Add the paths that this step would turn into them.
 		for _, later := range slices.Clone(literals) {
 			// Undo an added prefix: after addPrefix /v1, the literal /v1/old corresponds to /old.
 			literals = append(literals, strings.TrimPrefix(later, strings.TrimSuffix(st.addedPrefix, "/")))
@@ -306,7 +313,8 @@ func (s *simulation) findRanges() bool {
 		s.probeExactPath(withLeadingSlash(base), literal)
 		s.probeExactPath(base+"/", literal)
 	}
-	// A redirect needs a valid target, whose host is not built from the sample.
+	// Each redirect needs a valid target. request.redirect marks an invalid one with an empty scheme. A target host that contains the sample
+	// text was built from the request's own path or made-up host, which no filter can express.
 	for _, p := range s.ranges {
 		redirects := p.redirectCode != 0
 		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
@@ -331,6 +339,7 @@ func (s *simulation) probeBelowLiteral(literal string) (convertible bool) {
 		e.path = strings.TrimSuffix(e.path, "/"+sampleText) // If /api/k7q has become /v2/k7q, the new prefix is /v2.
 	}
 	s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, prefix), effect: e, literal: literal, sample: first})
+	// A filter appends the rest of the path to the new prefix, so that prefix cannot contain a query or a fragment.
 	prefixHasQueryOrFragment := !e.replacesWholePath && strings.ContainsAny(e.path, "?#")
 	return s.predicts(first, second) && !prefixHasQueryOrFragment
 }
@@ -343,9 +352,9 @@ func (s *simulation) probeExactPath(path, literal string) {
 	}
 }
 
-// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. If
-// Traefik redirects them, they get the same target as the literal, so that they still never reach the backend. A rewrite of such paths
-// is unconvertible.
+// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. No filter
+// can reproduce exactly what Traefik does with such paths. If Traefik redirects them, they get the same target as the literal itself, so
+// that they still never reach the backend. If Traefik rewrites them, the range is marked as unconvertible.
 func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) {
 	if s.predicts(sample) {
 		return
@@ -371,7 +380,7 @@ type branch struct {
 type chain struct {
 	steps []*step
 	from  framework.Field // the rule in the input, which gets the findings for the migration report
-	// mustNotFallThrough is true if the rule's requests must not fall through to another rule, for example because it checks access.
+	// mustNotFallThrough is true if no other rule may get any of the rule's requests, for example because the rule checks access.
 	mustNotFallThrough bool
 }
 
@@ -383,7 +392,8 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		sim.start.port = ""
 	}
 	transforms := slices.DeleteFunc(slices.Clone(c.steps), func(st *step) bool { return st.urlTransform == nil })
-	// Simulate a wildcard with a made-up host. Each host that a pattern names may behave differently, and gets branches of its own.
+	// If the match has a wildcard host or no host, simulate it with a made-up host. A host that a pattern names may behave differently, so it
+	// first gets branches of its own, through a recursive call.
 	if !match.Host.IsExact() {
 		sim.start.host = sampleHost + strings.TrimPrefix(match.Host.Name, "*")
 		for _, st := range transforms {
@@ -422,13 +432,15 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 			}
 			continue
 		}
-		// For the literal /api, an unconvertible range has either paths such as /x/api, or paths such as /apix (a partial segment).
+		// The range is unconvertible, so it gets no branch, but only a finding in the report. Its paths end up in a less specific range. For the
+		// literal /api, it has either paths such as /x/api, or paths such as /apix (a "partial segment").
 		if !p.paths.IsPartialSegment() {
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
 			continue
 		}
 		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
-			// The match has only paths such as /apix. It checks no access, so leave them to other rules.
+			// The match has only paths such as /apix, and its rule checks no access. Stop here, so that no branch covers these paths, and other
+			// rules get them. PrefixDiffers builds the message from the prefix, from what happens to the paths, and from the reason.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
 		}
@@ -438,8 +450,9 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 	return all
 }
 
-// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query and may drop it.
-// headgate's redirect filter keeps the query, unless the target path ends in "?".
+// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query, and may drop it.
+// headgate's redirect filter keeps the query, unless the target path ends in "?". So the function simulates the range's sample with and
+// without a query, and appends "?" if Traefik drops the query. It also reports two cases in which headgate will differ.
 func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	if p.redirectCode == 0 || !p.replacesWholePath {
 		return p.effect
@@ -452,7 +465,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
-		p.path += "?"
+		p.path += "?" // p is a copy, so this changes only the returned effect.
 	}
 	return p.effect
 }

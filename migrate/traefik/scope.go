@@ -12,9 +12,10 @@ import (
 // This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
 // created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
 //
-// install.get returns one of Traefik's options by its lower-case key, with its value and the input field that it comes from. It marks
-// the option as converted. install.model is the migration framework's record of the installation, which entry points reach as e.model.
-// An "assumed" installation is missing from the input, and is taken to have the Helm chart's defaults.
+// An installation is one deployment of Traefik. install.get returns one of its options by the lower-case key, with the value and the input
+// field that it comes from, and marks the option as converted. install.model is the migration framework's record of the installation. An
+// entry point embeds its installation, so e.model is the same record. An "assumed" installation is missing from the input, and is taken to
+// have the Helm chart's defaults.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(install *installation) {
@@ -31,8 +32,10 @@ func (t *translation) register(install *installation) {
 	if len(scope.Classes) == 0 {
 		scope.Classes = []string{"traefik"}
 	}
-	install.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
+	// Call scopeOf only for its side effect: it marks the provider's options as converted, even if the input has no Traefik custom resources.
+	install.scopeOf("kubernetescrd")
 	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
+	// If WhyPrivateByDefault is set, the framework converts the Ingresses instead of serving them in place. RisksInPlace are only warnings.
 	install.model.WhyPrivateByDefault = install.privateDefaultReason()
 	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
@@ -77,7 +80,8 @@ func (in *installation) misleadingEntryPoints() (risks []string) {
 func (in *installation) scopeOf(provider string) framework.Scope {
 	namespaces := in.get("providers." + provider + ".namespaces")
 	scope := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
-	// This provider's selector applies to GatewayClasses. It stays unread, and so is reported as an unknown option.
+	// The label selector of kubernetesgateway applies to GatewayClasses, not to routes. Leave it unread, so that the report lists it as an
+	// unknown option.
 	if provider != "kubernetesgateway" {
 		selector := in.get("providers." + provider + ".labelselector")
 		scope.Labels = framework.Selector(selector.from, selector.value)
@@ -100,7 +104,8 @@ func (in *installation) lacksProvider(provider string) bool {
 }
 
 // installationsOfClass returns the installations whose provider accepts an ingress class. Those that are configured for the class come
-// first. specClass is the object's spec.ingressClassName, which is "" if the class comes from the annotation.
+// first. class is the object's class, from spec.ingressClassName or else from the annotation. specClass is only the value of
+// spec.ingressClassName.
 func (t *translation) installationsOfClass(provider, class, specClass string) []*installation {
 	isIngress := provider == "kubernetesingress"
 	var withClass, fallbacks []*installation
@@ -119,8 +124,8 @@ func (t *translation) installationsOfClass(provider, class, specClass string) []
 				continue
 			}
 		}
-		// A provider without a class takes the objects that have none or the class "traefik". It also takes any Ingress with
-		// spec.ingressClassName, unless the installation is only assumed because the input lacks it.
+		// A provider that is not limited to a class serves the objects without a class, and those with the class "traefik". It also serves any
+		// Ingress that sets spec.ingressClassName. That last rule does not apply to an assumed installation, whose configuration is unknown.
 		takesByClassName := isIngress && specClass != "" && !install.assumed
 		if class == "" || class == "traefik" || takesByClassName {
 			fallbacks = append(fallbacks, install)
@@ -156,13 +161,14 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	return t.addAssumedInstallation(class), false
 }
 
-// addGatewayChecks turns the entry point's access control middlewares into checks for every route on its port.
+// addGatewayChecks tells the migration framework about the entry point's access control middlewares, which apply to every route on its
+// port. The framework calls such a restriction a check.
 func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (ClosesRoutes).
-		// Neither is true for a middleware that the user has accepted as harmless.
+		// A middleware that restricts access becomes a check if it was converted to a policy, or if it makes its routes fail closed because it
+		// could not be converted (ClosesRoutes). That leaves out only an unconverted middleware that the user has accepted as harmless.
 		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
@@ -170,8 +176,9 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	}
 }
 
-// noteDefaultTLSOptions records the TLS options that a new Ingress would get. If they ask for client certificates, the class cannot be
-// migrated in place, because headgate cannot require client certificates for a whole Ingress class.
+// noteDefaultTLSOptions records the TLS options that a new Ingress would get, because somebody could add access control to them after the
+// migration. If they ask for client certificates already, the class cannot be migrated in place: headgate cannot require client
+// certificates for a whole Ingress class.
 func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.publicPort != 443 {
 		return

@@ -16,17 +16,20 @@ import (
 	"headgate/ops/setup"
 )
 
-// hostAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
-// its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
-// share.
+// hostAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host: its
+// name, addresses and interfaces. This host either replaces the old host, or is its partner: another member of the same high-availability
+// group.
+//
+// A host has two names. Its hostname is that of the operating system. Its member name identifies it in the group: that is the value of
+// gossip.host, or the hostname if that key is not set.
 type hostAdapter struct {
 	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
 	config     config.Config // as it is in the archive
 	options    Options
 	interfaces []setup.Interface // of this host, without VIPs
-	hostname   string            // this host's name in the operating system
-	member     string            // this host's name in the group
-	// fromPartner is true if the backup was made on another member of the group, which is still running.
+	hostname   string            // of this host
+	member     string            // the member name of this host
+	// fromPartner is true if this host is a partner of the old host, and false if it replaces the old host.
 	fromPartner bool
 
 	changes []string // the values that were rewritten
@@ -34,27 +37,29 @@ type hostAdapter struct {
 	errs    []error
 }
 
-// newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
+// newAdapter decides this host's member name, and whether it replaces the old host or is its partner.
 func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*hostAdapter, error) {
 	result := &hostAdapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
-	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress)
+	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress) // this host has an address of the old one
+	// If no case applies, this host replaces the old host, and takes over its member name.
 	switch {
 	case opts.SameHost: // --same-host
-		if c.Gossip.Host == "" { // Without gossip.host, a member is named after its host.
+		if c.Gossip.Host == "" { // The old host was named after its hostname, and so is this one.
 			result.member = host.Hostname
 		}
 	case opts.Name != "": // --name
 		result.member = opts.Name
 		result.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
-		// Without a flag, the host name becomes the member name. If the backup is of edge1, a host called edge2 is its partner. But a
-		// host called edge1 replaces it, even if the old machine had another host name and was only named edge1 by gossip.host.
+		// No flag is given, and the hostname is new, so it becomes the member name. If the backup is of the member edge1, a host called edge2 is
+		// its partner. A host called edge1 replaces it: the old host had another hostname, and was edge1 only through gossip.host.
 		result.member = host.Hostname
 		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
-		// Hosts that set gossip.host may all have the same host name, such as localhost, so that name proves nothing.
+		// The hostname is that of the old host, but the addresses are not. Hosts that set gossip.host may all have the same hostname, such as
+		// localhost. So this host may be either a replacement or a partner.
 		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
 			"or else its own name with --name", archive.Member, archive.Member)
 	}
@@ -78,7 +83,7 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
 		}
 	})
-	// The member name differs from the host name, so it must be written into gossip.host.
+	// If the member name differs from the hostname, it must be written into gossip.host. Add that key if the file lacks it.
 	if adapter.config.Gossip.Host == "" && adapter.member != adapter.hostname {
 		gossipSection := mappingValue(root, "gossip", yaml.MappingNode)
 		name := mappingValue(gossipSection, "host", yaml.ScalarNode)
@@ -101,7 +106,8 @@ func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 	return adapted.Bytes(), err
 }
 
-// walkScalars visits every scalar and every alias of one. The key has no indexes, as in "bgp.peers.source".
+// walkScalars visits every scalar, and every alias of a scalar. It passes visit the path of the node's key, without list indexes, as in
+// "bgp.peers.source".
 func walkScalars(node *yaml.Node, key string, visit func(key string, node *yaml.Node)) {
 	switch {
 	case node.Kind == yaml.MappingNode:
@@ -142,8 +148,9 @@ func (adapter *hostAdapter) valueFor(key, value string) string {
 		return adapter.interfaceFor(key, value)
 	case localAddressKey.MatchString(key):
 		adapted := adapter.addressFor(key, value)
+		// Two members must not share a router ID. If the ID is still the partner's, clear it, so that it is derived from this host's address.
 		if key == "bgp.routerID" && adapter.fromPartner && adapted == value {
-			return "" // two members must not share an ID, and an empty one is derived from the host's address
+			return ""
 		}
 		return adapted
 	case key == "gossip.members" || key == "gossip.peers":
@@ -189,7 +196,7 @@ func (adapter *hostAdapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
 	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
 	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
-	if at < 0 || adapter.isOwnAddress(old) {
+	if at < 0 || adapter.isOwnAddress(old) { // the old host did not have the address, or this host has it too
 		return value
 	}
 	subnet := oldPrefixes[at].Masked()
@@ -241,7 +248,7 @@ func (adapter *hostAdapter) interfaceFor(key, old string) string {
 		return adapter.options.Interface
 	case len(inSameSubnet) == 1:
 		return inSameSubnet[0].Name
-	// The backup knows nothing about the interface, or this host has one of that name.
+	// Keep the name if the backup knows nothing about the interface, or if this host also has an interface of that name.
 	case len(oldInterfaces) == 0 || slices.ContainsFunc(adapter.interfaces, hasOldName):
 		return old
 	case adapter.options.Interface != "":
@@ -260,9 +267,11 @@ func (adapter *hostAdapter) reviewGroup() {
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.
 		return !address.IsValid() || adapter.isOwnAddress(address) || slices.Contains(adapter.options.Addresses, address)
 	}
+	// The field Gossip.Peers holds the key gossip.members.
 	if members := adapter.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
 		adapter.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
 	}
+	// The BGP settings list hosts by member name, so they need a review only if that name has changed.
 	if adapter.member == adapter.archive.Member {
 		return
 	}

@@ -24,7 +24,8 @@ import (
 //   - NoSecretsRole: a ClusterRole without rules, which exists only with --secrets granted.
 //   - NamespaceRole: the Role in each namespace, if headgate is limited to some namespaces with --namespaces.
 //
-// In the code, a grant is an existing binding of one of these roles to the ServiceAccount.
+// The type grant, which grantsOf returns, is a binding of one of these roles that `headgate bootstrap` has made. It does not include the
+// bindings by which an administrator grants the Secrets of a single namespace.
 
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
@@ -34,15 +35,18 @@ func clusterObject(kind, name string) *unstructured.Unstructured {
 	return o
 }
 
-// GrantsSecretsByNamespace reports whether an earlier run with --secrets granted has limited the account. That is also true if an
-// administrator has deleted just the binding for all Secrets.
+// GrantsSecretsByNamespace reports whether the account is in the mode --secrets granted, as the result of an earlier run. The result is
+// also true if an administrator has merely deleted the binding for all Secrets.
 func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Account) (bool, error) {
 	grants, err := c.grantsOf(ctx, account)
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
-	// The account cannot read all Secrets, but the cluster may simply be new. An existing ClusterRole tells the two cases apart. That is
-	// normally NoSecretsRole. For an account that reads all namespaces, it is enough that SecretsRole exists without its binding.
+	// The account has no cluster-wide binding for Secrets. That alone does not prove the mode --secrets granted, because the cluster may never
+	// have been prepared for Secrets at all. So look for a ClusterRole that an earlier run has left, which depends on the account's scope:
+	//   - If the account reads all namespaces (ReadRole), look for SecretsRole. That role exists in both modes, so this also covers an
+	//     administrator who has merely deleted its binding.
+	//   - Otherwise look for NoSecretsRole, which exists only with --secrets granted.
 	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
 		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
@@ -55,7 +59,8 @@ func bindsRole(grants []grant, role string) bool {
 	return slices.ContainsFunc(grants, func(g grant) bool { return g.role == role })
 }
 
-// prepareSecretsMode runs before the roles are applied. If the plan does not grant Secrets by namespace, it removes that mode's objects.
+// prepareSecretsMode runs before the roles are applied. For --secrets granted, it checks that no earlier Role still allows reading Secrets.
+// For --secrets all, it removes NoSecretsRole and its binding.
 func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	if plan.Roles.EndpointsOnly {
 		return nil
@@ -74,9 +79,9 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	return c.remove(ctx, marker)
 }
 
-// applyClusterBinding applies a ClusterRoleBinding. When switching to granted Secrets, it first deletes the binding for all Secrets,
-// because a binding's role cannot be changed. That binding comes last in the plan, so Secrets that are granted by name stay readable
-// throughout.
+// applyClusterBinding applies a ClusterRoleBinding. A switch to --secrets granted must point the binding for Secrets from SecretsRole to
+// NoSecretsRole. A binding's role cannot be changed, so the binding is deleted first. It comes last in the plan, after the roles that grant
+// Secrets by name, so those Secrets stay readable throughout.
 func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
 	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
 		removed, err := c.unbind(ctx, account, account.SecretsRole())
@@ -125,6 +130,7 @@ func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) er
 	if err != nil || !bindsRole(grants, account.NamespaceRole()) {
 		return err
 	}
+	// If an earlier run has used --secrets granted already, these Roles do not allow reading Secrets.
 	if limited, err := c.GrantsSecretsByNamespace(ctx, account); err != nil || limited {
 		return err
 	}

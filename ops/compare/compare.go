@@ -41,8 +41,8 @@ const (
 	maxRechecks = 3
 )
 
-// Run compares the gateways. If ctx ends early, the report covers the requests so far. Any error other than ErrNoCommonScheme means
-// that a gateway accepts no connections. p holds the requests to send, and collects notes for the report.
+// Run compares the gateways. p holds the requests to send, and collects notes for the report. If ctx ends early, the report covers the
+// requests so far. Any error other than ErrNoCommonScheme means that a gateway accepts no connections.
 func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	schemes := p.commonSchemes(o.Old, o.New)
 	if len(schemes) == 0 {
@@ -80,6 +80,7 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	return report, nil
 }
 
+// commonSchemes returns the schemes that some request uses, and for which both addresses have a port.
 func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 	for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
 		switch {
@@ -116,13 +117,14 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 		group.Go(func() {
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])
-				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
+				// When two clusters are compared, equal responses prove nothing if the gateway has ignored the requested cluster, for example because
+				// it has responded from its cache. selectsCluster sends one more request to find that out.
 				newGatewayResponded := v.status != 0
 				if r.NewCluster != "" && newGatewayResponded {
 					v.clusterHadNoEffect = !r.selectsCluster(ctx, requests[i], v.status)
 				}
 				if ctx.Err() != nil {
-					continue
+					continue // The comparison was interrupted, so drop its verdict. The loop ends when next is closed.
 				}
 				verdicts[i] = &v
 				mu.Lock()
@@ -142,8 +144,11 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 	return verdicts
 }
 
-// compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's
-// own responses, such as a timestamp, counts as noise.
+// compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's own
+// responses, such as a timestamp, counts as noise.
+//
+// A difference between the gateways may also be random, for example if the pods of a Service respond differently. compareOne then sends the
+// request to both gateways again, up to maxRechecks times.
 func (r *runner) compareOne(ctx context.Context, req request) verdict {
 	oldResponses := []responseSummary{r.send(ctx, r.oldGateway, req)}
 	var newResponses []responseSummary
@@ -151,10 +156,10 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 		newResponses = append(newResponses, r.send(ctx, r.newGateway, req))
 		oldResponses = append(oldResponses, r.send(ctx, r.oldGateway, req))
 		v := compareResponses(oldResponses, newResponses)
-		// Recheck only an uncertain difference that is not ignored, and only for methods without side effects.
 		if !v.needsRecheck || round == maxRechecks {
 			return v
 		}
+		// Do not repeat a request that may have side effects, or whose differences the user ignores anyway.
 		safeMethod := req.method == http.MethodGet || req.method == http.MethodHead
 		hasRelevantFinding := slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) })
 		if !safeMethod || !hasRelevantFinding {

@@ -59,7 +59,7 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 		r.fail(r.replaceKubeconfigCommand(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
-	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset))
+	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset)) // checks the version of the Gateway API CRDs
 	r.checkCARotation(ctx, config, client)
 	r.area = "rbac"
 	r.checkPermissions(ctx, clientset, config)
@@ -130,7 +130,7 @@ func (r *checker) checkKubernetesVersion(body []byte) {
 		return
 	}
 	r.ok("the API server answers: Kubernetes %s", info.GitVersion)
-	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion))
+	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion)) // compares it with the versions that headgate knows
 }
 
 func (r *checker) warnAboutVersion(warning kubewatch.VersionWarning) {
@@ -140,7 +140,7 @@ func (r *checker) warnAboutVersion(warning kubewatch.VersionWarning) {
 }
 
 // checkClockSkew compares the server's Date header with the local time halfway through the request. The header is truncated to whole
-// seconds, so half a second is added to it.
+// seconds, and so is half a second early on average. That half second is added back.
 func (r *checker) checkClockSkew(date string, sent, received time.Time) {
 	serverTime, err := http.ParseTime(date)
 	if err != nil {
@@ -168,13 +168,13 @@ func describeSkew(d time.Duration) string {
 }
 
 func fixForConnectionError(err error, host string) string {
-	var unknown x509.UnknownAuthorityError
-	var name x509.HostnameError
+	var unknownAuthority x509.UnknownAuthorityError
+	var wrongHostname x509.HostnameError
 	var invalid x509.CertificateInvalidError
 	switch {
-	case errors.As(err, &unknown):
+	case errors.As(err, &unknownAuthority):
 		return "write the cluster's CA into certificate-authority-data of the kubeconfig; after a rebuild, run headgate bootstrap --out NEW"
-	case errors.As(err, &name):
+	case errors.As(err, &wrongHostname):
 		return "write a server URL whose host is in the API server's certificate, or set tls-server-name in the kubeconfig"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "check whether this host's clock is right; if so, the API server's certificate must be renewed"
@@ -202,9 +202,10 @@ func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.
 // checkPermissions tests each RBAC rule that headgate needs with a SelfSubjectAccessReview, which every user may create. It skips the
 // rules for kinds that are not installed in the cluster.
 func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
-	options := r.neededRoles(ctx, client)
+	options := r.neededRoles(ctx, client) // says which features are in use, and so which rules are needed
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
-	// With GrantedSecrets, headgate reads Secrets only in namespaces that the administrator has opened to it, instead of everywhere.
+	// An administrator may let headgate read Secrets only in chosen namespaces (`headgate rbac --secrets granted`). Detect that setup, so that
+	// the lack of access to all Secrets is not reported. EndpointsOnly is set for an additional cluster, to which this does not apply.
 	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
@@ -280,7 +281,7 @@ func describeResource(rule rbac.Rule) string {
 
 // grantCommand returns the command that adds the missing RBAC rules. It needs an administrator's kubeconfig.
 func (r *checker) grantCommand(flags ...string) string {
-	if r.endpointsCluster != "" {
+	if r.endpointsCluster != "" { // An additional cluster is being checked.
 		return r.grantEndpointsCommand()
 	}
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")

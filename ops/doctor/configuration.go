@@ -30,17 +30,19 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 		file = "no file"
 	}
 	r.ok("the configuration is valid (%s)", file)
+	// If root runs the check, its own access to the file says nothing about the accounts under which the packaged services run.
 	if _, packaged := r.daemonAccount(); packaged {
 		r.checkConfigReadable()
 	}
 	switch {
-	case r.daemonStatus != nil:
+	case r.daemonStatus != nil: // A daemon has responded.
 		r.compareWithDaemon(ctx, *r.daemonStatus)
-	case !r.conditions.Has(health.DaemonUnresponsive):
+	case !r.conditions.Has(health.DaemonUnresponsive): // No daemon runs.
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
-	// A daemon runs, but does not respond. `headgate doctor` has already reported that condition as a failure. `headgate check` only
-	// warns about it, so that it does not block the restart that would fix it.
 	case !r.isDoctor:
+		// A daemon runs, but does not respond, so DaemonUnresponsive is the only entry of r.conditions. `headgate check` only warns about it,
+		// because a failed check would block the restart that fixes it. `headgate doctor` needs no line here: it has already reported the
+		// condition as a failure.
 		r.addCondition(Warn, r.conditions[0])
 	}
 }
@@ -54,7 +56,7 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 	} else {
 		r.ok("a daemon of this version runs (PID %d)", status.PID)
 	}
-	daemonReadsCluster := status.Source.Kind == "cluster"
+	daemonReadsCluster := status.Source.Kind == "cluster" // as opposed to a folder of manifests
 	if daemonReadsCluster != (r.Config.Kubeconfig != "") {
 		r.warn(byRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
 	}
@@ -97,9 +99,11 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s",
 			status.PID, changed.File, checkedFile)
 	}
+	// changed lists the changed keys by what applies them: a reload, a restart of the daemon, or a restart of the VIP process.
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
 	}
+	// Refused lists the administrator's files with nginx directives (in proxy.includeDir) that the daemon has rejected.
 	for _, why := range changed.Refused {
 		r.warn("correct or remove the file, then "+byReload, "nginx directives are refused: %s", admin.OneLine(why))
 	}

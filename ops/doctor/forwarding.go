@@ -15,11 +15,13 @@ import (
 // r.warn and r.fail add a line to the report, r.lines. Their first argument is the fix to suggest.
 func (r *checker) checkForwarding(ctx context.Context) {
 	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
-	serviceStatus := status.Services
+	serviceStatus := status.Services                                     // nil if the VIP process reports no TCP or UDP services
 	if serviceStatus == nil && !r.Config.LoadBalancer.Enabled() {
 		return
 	}
 	linesBefore := len(r.lines)
+	// An obstacle is a setting of this host that disturbs forwarding, together with its fix. This process checks the sysctls of connection
+	// tracking itself, and only warns about them. The obstacles that the VIP process reports are failures.
 	for _, o := range nat.SettingObstacles() {
 		r.warn(o.Fix, "%s", o.Message)
 	}
@@ -38,16 +40,19 @@ func (r *checker) checkForwarding(ctx context.Context) {
 			"if the router has its network on the link, give its pool an interface",
 			"the service address %s lies in no network of this host, and may be on another host than the VIP", serviceStatus.OffLink)
 	}
-	if serviceStatus.Flushes > 0 {
+	if serviceStatus.Flushes > 0 { // how often another program has deleted headgate's nftables rules
 		r.warn("replace 'flush ruleset' in /etc/nftables.conf with 'flush table' for each of its own tables",
 			"another program has removed the rules of the services %d times, which resets their counters and session affinity, "+
 				"and lifts their restrictions for a moment", serviceStatus.Flushes)
 	}
+	// Unprotected counts the forwarded connections whose source address was translated to this host's own address instead of a VIP. The pods
+	// reply to this host, so such connections cannot survive a failover.
 	if serviceStatus.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	// Report the services' fault conditions. On a host with virtual IPs, the check of those addresses reports them instead.
+	// Report the health conditions of the services, unless the host has VIPs, in which case checkVIPs reports them. The made-up Status has
+	// RoutesOnly set, so that AllConditions leaves out the conditions about VIPs.
 	if !r.Config.UsesVIPs() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
@@ -64,13 +69,15 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	// r.portTest.Inbound holds the test connections from the other hosts. InKernel selects the ports that the kernel forwards to pods.
-	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel) // failed test connections that no drop explains yet
+	// unexplained starts with the failed test connections from other hosts to the ports that the kernel forwards (InKernel). The loop below
+	// removes those that a dropped packet explains.
+	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
 	dropByDefault := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
-	// Drops has an entry for each IP family in which forwarded packets were dropped. The family is written as 0.0.0.0 or ::.
+	// The VIP process notices when a firewall drops forwarded packets, but not which chain does it. Drops has an entry for each IP family in
+	// which that has happened. The family is written as 0.0.0.0 or ::.
 	for _, drops := range r.portTest.Drops {
-		suspects := chains.Suspects(firewall.Forward, drops.Family)
+		suspects := chains.Suspects(firewall.Forward, drops.Family) // the chains that may have dropped the packets
 		fix := suspects.AllowForwardingCommand()
 		if fix == "" {
 			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept '" + firewall.MarkMatch() + "' before it"
@@ -83,7 +90,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		case len(dropped) > 0:
 			r.fail(fix, "%s: %s", dropped.describeFailure(), drops)
 			unexplained = unexplained.filter(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
-		case drops.InARow == 0: // a packet has passed since the last drop
+		case drops.InARow == 0: // InARow counts the drops since a connection last got through, so forwarding works again.
 			continue
 		case slices.ContainsFunc(dropByDefault, func(c firewall.Chain) bool { return c.AppliesTo(drops.Family) }):
 			r.fail(fix, "%s: the last %d packets, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects))
@@ -100,6 +107,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	}
 	if len(unexplained) > 0 {
 		fix := "headgate explain tcp://" + unexplained[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
+		// With direct server return, the forwarded packets pass the output chains instead of the forward chains.
 		if droppingChains := chains.DroppingByDefault(firewall.Output); len(droppingChains) > 0 {
 			fix = "if the port has direct return, accept untracked packets in " + shortList(droppingChains) +
 				", where outgoing packets are dropped by default; otherwise " + fix
@@ -116,7 +124,7 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports = slices.DeleteFunc(ports, func(blocked netip.AddrPort) bool {
 		return slices.ContainsFunc(r.portTest.Inbound, func(a vipclient.Attempt) bool {
 			testedLocalProcess := a.Use == vipclient.InProcess && a.Tried()
-			// A blocked port has the address 0.0.0.0 or ::, for its family.
+			// BlockedPorts knows only the port and the IP family, which it writes as the address 0.0.0.0 or ::.
 			sameFamily := anyAddressOf(a.Address.Addr()) == blocked.Addr()
 			return testedLocalProcess && sameFamily && a.Address.Port() == blocked.Port()
 		})

@@ -31,15 +31,18 @@ func (r *checker) checkListeners(context.Context) {
 	var free, ours []string
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
-		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if no listed socket occupies the address
+		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if none of openSockets has the port
+		// EACCES only means that this user may not bind a low port, which checkPrivilegedPorts reports. It does not tell whether the port is in
+		// use, so portOwner decides that.
 		switch {
-		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil: // checkPrivilegedPorts reports a missing permission
+		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil:
 			free = append(free, address.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
 			r.reportBindError(address, err)
-		case portOwner == nil: // The port is in use, but its process is unknown.
-			r.reportPortInUse(address, holder{})
-		case portOwner.ours:
+		// In the remaining cases, the port is in use.
+		case portOwner == nil:
+			r.reportPortInUse(address, holder{}) // The zero value stands for an unknown process.
+		case portOwner.ours: // isOwnProxy has recognized the process.
 			ours = append(ours, address.String())
 		default:
 			r.reportPortInUse(address, *portOwner)
@@ -113,6 +116,7 @@ func bindTCP(address netip.AddrPort) (err error) {
 	return unix.Bind(fd, sockaddr)
 }
 
+// ipv4BytesOrZero is like As4, but does not panic for an IPv6 address.
 func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	if a.Unmap().Is4() {
 		return a.Unmap().As4()
@@ -120,8 +124,8 @@ func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	return [4]byte{}
 }
 
-// checkPrivilegedPorts checks that whoever starts nginx may bind its low ports. In external mode, systemd starts nginx, so the
-// caller's own lack of privileges is only a warning.
+// checkPrivilegedPorts checks that this user may bind nginx's low ports, because the daemon passes its privileges on to the nginx that it
+// starts. With proxy.mode external, systemd starts nginx instead, so this user's lack of privileges is only a warning.
 func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	firstUnprivileged := 1024
 	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
@@ -138,7 +142,7 @@ func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	slices.Sort(privileged)
 	privileged = slices.Compact(privileged)
 	switch {
-	case len(privileged) == 0:
+	case len(privileged) == 0: // There is nothing to check.
 	case r.Host.UID == 0 || r.hasBindCapability():
 		r.ok("ports below %d (%s) can be opened", firstUnprivileged, strings.Join(privileged, ", "))
 	case r.Config.Proxy.Mode == config.External:

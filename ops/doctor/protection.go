@@ -44,14 +44,15 @@ func (r *checker) checkProtection(ctx context.Context) {
 		r.warn("", "it is not known which paths would be closed: %v", err)
 		return
 	}
-	r.built = result
+	r.built = result        // for later checks
 	r.checkPolicyTargets()  // warns if a policy of headgate.yaml names an object that does not exist
 	r.checkMigratedCopies() // warns if migrated routes would miss a change to the access rules of their originals
 	closed := protectionProblems(result)
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
-	// The default source ranges for Ingresses also apply to the TCP and UDP listeners of Gateways, which may be a surprise.
+	// The default source ranges (IP allow-list and deny-list) for Ingresses also apply to the TCP and UDP listeners of Gateways. That may be a
+	// surprise, so mention each such listener. Streams are the TCP and UDP services.
 	hasDefaultSourceRanges := len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0
 	for _, s := range result.Model.Streams {
 		isOnGatewayListener := s.Listener != ""
@@ -64,17 +65,19 @@ func (r *checker) checkProtection(ctx context.Context) {
 	}
 }
 
-// protectionProblems returns the problems that make the gateway reject requests, or that leave an access check unenforced.
+// protectionProblems returns the problems that make headgate reject requests, that leave an access check unenforced, or that leave a
+// Gateway without an address.
 func protectionProblems(result *compose.Result) (found []problem.Problem) {
-	// explained marks the objects with a problem that already says why their requests fail.
+	// explained marks the objects that have a problem which says why their requests fail. The second loop adds no further problem for them.
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
-		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
+		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have. The effect Refused means that the
+		// object's paths fail closed.
 		withoutAddress := p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway"
 		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
 			found = append(found, p)
 		}
-		if p.Effect == problem.Refused || p.Effect == problem.NoBackend {
+		if p.Effect == problem.Refused || p.Effect == problem.NoBackend { // NoBackend explains a failure too, but has nothing to do with access.
 			explained[problem.Object{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
@@ -82,7 +85,7 @@ func protectionProblems(result *compose.Result) (found []problem.Problem) {
 	for _, host := range result.Model.Hosts {
 		for _, route := range host.Routes {
 			object := problem.Object{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name}
-			if route.Unavailable != "" && !explained[object] {
+			if route.Unavailable != "" && !explained[object] { // Unavailable says why the route fails closed.
 				explained[object] = true
 				message := fmt.Sprintf("path %s is closed: %s", problem.Quote(route.Match.Path.Value), route.Unavailable)
 				found = append(found, problem.New(object, "", problem.ClosedForProtection, message))
@@ -92,7 +95,8 @@ func protectionProblems(result *compose.Result) (found []problem.Problem) {
 	return found
 }
 
-// buildModel builds the routing model as the daemon would after a restart.
+// buildModel builds the routing model as the daemon would after a restart. It also returns the default settings for Ingresses, including
+// those from ingress-nginx's ConfigMap.
 func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	if r.Config.Kubeconfig != "" {
 		return r.buildFromCluster(ctx)
@@ -100,7 +104,8 @@ func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults c
 	return r.buildFrom(ctx, &snapshot.Snapshot{})
 }
 
-// buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
+// buildFrom completes a snapshot with the manifests and plugins of this host, and builds the model from it. Like the daemon, it uses the
+// stored last good version of an invalid object.
 func (r *checker) buildFrom(
 	ctx context.Context, objects *snapshot.Snapshot,
 ) (_ *compose.Result, defaults config.IngressDefaults, err error) {
@@ -112,9 +117,9 @@ func (r *checker) buildFrom(
 		// An ordinary user may not be able to read these two files. The build then has no last good versions.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		lastGoodSettings, _ = configmap.Load(c)
-		if len(c.Manifests) > 0 {
+		if len(c.Manifests) > 0 { // The objects come from folders instead of a cluster.
 			objects, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now())
-			if err != nil { // Try again without the state folder.
+			if err != nil { // The state folder may be unreadable. It only has the files' history, so try again without it.
 				objects, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
 			}
 		}
@@ -136,8 +141,9 @@ func (r *checker) buildFrom(
 	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
-	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. That can take two rounds:
-	// if the first finds an invalid expression, the build falls back to the object's last good version, which has expressions of its own.
+	// The daemon would have nginx validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated with
+	// the result. That can take two rounds. If an expression is invalid, the next build falls back to the object's last good version, whose
+	// own expressions must then be checked too.
 	for range 2 {
 		if len(result.UnvalidatedRegexes) > 0 {
 			builder.StoreRegexVerdicts(admission.GuessRegexes(result.UnvalidatedRegexes))
@@ -147,16 +153,17 @@ func (r *checker) buildFrom(
 	return result, c.IngressDefaults, nil
 }
 
-// buildFromCluster reads what the daemon would watch. Password files, client CAs and ConfigMaps are read only by name, so it
-// builds again until it has all those that the objects reference.
+// buildFromCluster reads the objects that the daemon would watch, and builds the model. Some Secrets and ConfigMaps, such as password files
+// and client CAs, are read only once a build has shown that an object references them. So the function repeats the build until a build
+// references nothing new.
 func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
 		Controllers: c.ControllerNames,
-		Secrets:     assemble.Secrets(c),
-		Adoption:    assemble.Adoption(c),
-		ServersFile: assemble.PathsOf(c).APIServers,
+		Secrets:     assemble.Secrets(c),            // the Secrets to read even outside the watched namespaces
+		Adoption:    assemble.Adoption(c),           // the objects of another product that headgate serves during a migration
+		ServersFile: assemble.PathsOf(c).APIServers, // the file with the known addresses of the API servers
 	})
 	if err != nil {
 		return nil, defaults, err
@@ -168,7 +175,8 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 	running.Go(func() { _ = source.Run(ctx) }) // Run always returns nil
 	var secrets, configMaps []snapshot.Key
 	for {
-		// Want starts watching the objects, and reports whether all of them have been looked up.
+		// Want starts watching the listed objects, and reports whether the API server has answered for all of them. Both lists are empty in the
+		// first round.
 		hasSecrets := source.Want(secrets)                    //nolint:contextcheck // the watches end with source.Run
 		hasConfigMaps := source.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with source.Run
 		s, complete := source.Snapshot()
@@ -185,7 +193,7 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 			return nil, defaults, err
 		}
 		countBefore := len(secrets) + len(configMaps)
-		// Add the objects that this build references. BackendSecrets includes the Secrets for TLS to backends. Stop when nothing is new.
+		// Add the Secrets and ConfigMaps that this build references. Stop when none of them is new.
 		secrets = appendNew(secrets, slices.Concat(result.BackendSecrets, result.CertificateSecrets))
 		configMaps = appendNew(configMaps, result.ConfigMaps)
 		if len(secrets)+len(configMaps) == countBefore {

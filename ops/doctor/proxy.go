@@ -35,7 +35,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 		return
 	}
 	search := assemble.NginxSearch(r.Config)
-	search.Root = r.Host.Root
+	search.Root = r.Host.Root                  // "" on a real host; tests use a fake root directory
 	if nginxAccount, ok := r.nginxUser(); ok { // If the check runs as root, run nginx under this unprivileged account.
 		search.RunAs = nginxAccount.Credential()
 	}
@@ -68,7 +68,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 		r.ok("nginx accepts the configuration that it would start with")
 		r.checkTestWorker(ctx, nginx)
 	case bindDenied && r.Host.UID != 0:
-		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
+		// This may be harmless, because nginx may be started by another user. checkListeners reports whether the ports need privileges.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
 	case isRefused:
 		r.fail(r.fixForNginxError(refused.Message), "%v", err)
@@ -105,7 +105,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 			return
 		}
 	}
-	if len(nginx.Others) == 0 {
+	if len(nginx.Others) == 0 { // Others lists the installed nginx binaries that were not chosen.
 		return
 	}
 	others := strings.Join(nginx.Others, ", ")
@@ -115,7 +115,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	case nginxproc.IsCurrent: // The binary was chosen because it is already in use.
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
 			"%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0])
-	case nginxproc.IsFirst:
+	case nginxproc.IsFirst: // The binary comes first in the search order.
 		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", nginx.Binary, others)
 	}
 }
@@ -157,7 +157,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	testConfig.StateDir = dir + "/state"
 	testConfig.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(testConfig)
-	// nginx may run as an unprivileged user, who gets only ProxyDir and Temp. So its PID file and log must go there.
+	// nginx may run as an unprivileged user, who is given only the folders ProxyDir and Temp below. So its PID file and log must go there.
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
@@ -169,14 +169,17 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		}
 		defer stopSharing()
 		processConfig.RunAs = nginxAccount.Credential()
-		// In managed mode, Prepare assumes that nginx starts as root, and creates folders that the unprivileged user cannot enter.
+		// Prepare, below, must set up the folders as for an nginx that never runs as root, which is the mode External. In managed mode, it would
+		// create folders that the unprivileged user cannot enter.
 		testConfig.Proxy.Mode = config.External
 	}
+	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. Its result says what nginx.conf must know about
+	// this machine.
 	machine, err := assemble.Prepare(testConfig, paths, nginx, r.Host.Now())
 	if err != nil {
 		return err
 	}
-	layout := assemble.Layout(testConfig, paths, machine)
+	layout := assemble.Layout(testConfig, paths, machine) // the paths, modules and user for nginx.conf
 	layout.PIDFile = paths.PID
 	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(testConfig), Listeners: routing.Listeners(testConfig)}, layout)
 	if err != nil {
@@ -238,7 +241,7 @@ func (r *checker) checkStockService(name string) {
 	if _, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name)); err != nil {
 		return // The service is not enabled.
 	}
-	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
+	// headgate's package installs the drop-in in /usr/lib. A file of the same name in /etc would override it, and so turn it off.
 	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))
 	_, overrideErr := os.Lstat(r.path("/etc" + dropIn))
 	hasDropIn, isOverridden := dropInErr == nil, overrideErr == nil

@@ -26,6 +26,7 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 	var report reach.Report
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
 	// A node's Way is the method by which its pods are reached, such as a route or a NodePort. The method "direct" is never probed.
+	// So the daemon has probed nothing if all nodes use that method.
 	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
 		return false
 	}
@@ -37,7 +38,7 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
 	// FreezeReason holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
-	// the host reports worse health to its peers, so that a healthier host takes over the virtual IPs.
+	// the host's health grade is lowered, so that a healthier host takes over the VIPs.
 	if report.FreezeReason != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.FreezeReason)
 	}
@@ -62,7 +63,8 @@ func (r *checker) reportReachability(report reach.Report) {
 		r.warn(detailsCommand, "pods are not reached on %s", joinFirstFew(unreachableNodes))
 	}
 	for _, service := range report.Services {
-		if service.Unreachable && service.Cluster == "" { // checkOtherClusters covers the Services of other clusters
+		// Cluster is set only for the Services of an additional cluster, which checkOtherClusters reports.
+		if service.Unreachable && service.Cluster == "" {
 			unreachableServices = append(unreachableServices, string(service.Upstream))
 		}
 	}
@@ -124,7 +126,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 		r.ok("reach.mode is nodeport: once the daemon runs, headgate reach shows whether the NodePorts answer")
 		return nil
 	}
-	// Run the daemon's route planner to learn which routes it would add. This does not change the host's routes.
+	// Run the daemon's route planner to learn which IP routes it would add. This does not change the host's routing table. The planner needs
+	// the host's interfaces and routes (hostNetwork), the nodes, and the addresses that are forbidden as backends (options).
 	options := routing.BuildOptions(r.Config)
 	hostNetwork, err := hostnet.Read(assemble.ReachOptions(r.Config).VIPs)
 	if err != nil {
@@ -142,6 +145,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 	})
 	var routedNodes []string
 	for _, p := range pods {
+		// CanRoute is true if the daemon would add a route to the pod. It is false if that is impossible, or if the host has such a route
+		// already.
 		if !planner.CanRoute(p.node, p.address.Addr()) {
 			toTest = append(toTest, p)
 		} else if !slices.Contains(routedNodes, p.node) {

@@ -141,8 +141,8 @@ func (r *checker) describeProcess(pid int) holder {
 	return h
 }
 
-// holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does
-// not belong to headgate.
+// holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does not
+// belong to headgate. isHeadgate recognizes headgate's processes by their command lines.
 func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(commandLine string) bool) *holder {
 	var found *holder
 	for _, sock := range all {
@@ -154,16 +154,18 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 			h = sock.holders[0]
 		}
 		h.ours = slices.ContainsFunc(sock.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
-		if found == nil || found.ours {
+		if found == nil || found.ours { // Take the first match, and replace it only if it is headgate's own.
 			found = &h
 		}
 	}
 	return found
 }
 
-// addressesConflict reports whether an existing socket on have prevents binding to want. An IPv6 wildcard is assumed to cover IPv4
-// too, because /proc does not show IPV6_V6ONLY. That assumption is wrong for nginx, which sets the option. It does no harm there,
-// because headgate's own sockets are never reported as conflicts.
+// addressesConflict reports whether an existing socket prevents binding to an address. have is the address of the socket, and want is the
+// address to bind.
+//
+// A socket on :: is assumed to cover IPv4 too, because /proc does not show whether it has the option IPV6_V6ONLY. nginx sets that option,
+// so its socket on [::]:80 wrongly matches 0.0.0.0:80. That does no harm, because headgate's own sockets are never reported as conflicts.
 func addressesConflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -92,6 +92,7 @@ func runBatch(
 		return 0, err
 	}
 	var loadErr error
+	// start calls this function while the gateway is running, and returns once the gateway has stopped.
 	err = start(ctx, cfg, func(problems []problem.Problem, errorLog string) {
 		loadErr = pluginLoadError(problems, dir)
 		if loadErr == nil {
@@ -114,7 +115,7 @@ func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.
 	c.Proxy = proxy
 	c.Manifests = []string{dir}
 	c.PluginDir = dir
-	c.Upstreams.AllowLoopback = true
+	c.Upstreams.AllowLoopback = true // the stub backends of the test cases listen on a loopback address
 	c.Listeners.HTTP = []netip.AddrPort{address}
 	c.Listeners.HTTPS = nil
 	// To simulate a client IP, a test case sends its request from proxyAddress, with that IP in the header clientHeader.
@@ -134,6 +135,7 @@ func pluginLoadError(problems []problem.Problem, dir string) error {
 	return nil
 }
 
+// runAll runs the test cases in order, and writes the result of each case to report.
 func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strings.Builder) (failures int) {
 	for _, runner := range runners {
 		differences, logged := runner.run(ctx, g)

@@ -13,11 +13,12 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// PlaceBodies makes nginx store large bodies and cached responses on disk. nginx.conf names folders in p.Temp, which is in memory.
-// PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory.
+// PlaceBodies makes nginx store large request bodies and cached responses on disk. nginx.conf points to folders in p.Temp, which is in
+// memory. PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory. worker is the account
+// under which nginx's workers run.
 //
-// Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
-// restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
+// Call it only before starting nginx, because an nginx that is already running may lack write access to p.Bodies. If the workers cannot
+// access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
 func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" { // nginx starts as root, and its workers run as another user
 		// Give the state directory to the workers' group so that they can traverse it. Its files are protected by their own modes.
@@ -31,8 +32,8 @@ func PlaceBodies(p Paths, worker Account) error {
 	return linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
 }
 
-// PlaceCache moves the response cache to disk for a running nginx that an older release started. It does so only if that nginx already
-// stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
+// PlaceCache moves the response cache of a running nginx to disk. It is needed if an older release has started that nginx, and has left the
+// cache in memory. PlaceCache acts only if the folders for bodies are already on disk, which shows that this nginx may write to p.Bodies.
 func PlaceCache(p Paths) error {
 	// PlaceBodies links all temporary folders together, so it is enough to check the first.
 	info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0]))
@@ -70,7 +71,7 @@ func linkFoldersToDisk(p Paths, worker Account, folders []string) error {
 	return nil
 }
 
-// ErrBodiesInMemory reports that large bodies stay in memory.
+// ErrBodiesInMemory reports that large request bodies could not be moved to disk, and so stay in memory.
 var ErrBodiesInMemory = errors.New("request bodies too large for memory are not kept on disk")
 
 // canTraverse reports whether the account has execute permission on path and all its parents. The zero Account means this process.
@@ -83,7 +84,7 @@ func canTraverse(a Account, path string) bool {
 		if err := unix.Stat(path, &stat); err != nil {
 			return false
 		}
-		allowed := stat.Mode&unix.S_IXOTH != 0
+		allowed := stat.Mode&unix.S_IXOTH != 0 // applies unless the account is root, the owner, or in the folder's group
 		switch {
 		case a.UID == 0:
 			allowed = true

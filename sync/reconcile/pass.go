@@ -23,8 +23,11 @@ import (
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
 //
-// l.applied is the loop's record of nginx's state, which resync reads from nginx.
-// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines.
+// l.nextStatus collects the loop's status, and publish makes it visible to other goroutines. l.applied is the loop's record of nginx's
+// state, which resync reads from nginx. Three values say how far that record can be trusted:
+//   - l.appliedIsStale is set if nginx may have changed since the record was read.
+//   - l.applied.BootID is "" if nginx did not respond.
+//   - l.applied.Known is true only if the record also lists the objects in nginx's shared memory, which a push requires.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
@@ -33,7 +36,7 @@ var errRebuild = errors.New("build again")
 // combination of buffer, protocol and TLS settings).
 const maxBuilds = 16
 
-// adoptOrStartProxy adopts a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
+// adoptOrStartProxy takes over a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
 func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 	var err error
 	l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig])
@@ -49,7 +52,7 @@ func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 		running = err == nil
 	}
 	if !running {
-		// Resume starts nginx with its old configuration, which is better than none.
+		// As a last resort, Resume starts nginx with the nginx.conf that is on disk. An old configuration is better than none.
 		if _, err := l.cfg.Proxy.Resume(ctx); err != nil {
 			l.log.Error("proxy not resumed", "err", err)
 		}
@@ -84,7 +87,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if result == nil { // the build has failed, or has to wait
 			return err
 		}
-		// Update the kernel's TCP and UDP forwarding, then the stream process (the TCP and UDP proxy), and then nginx.
+		// Update the kernel's TCP and UDP forwarding, then the stream process (TLS passthrough and the PROXY protocol), and then nginx.
 		if l.cfg.Forward != nil {
 			l.cfg.Forward(ctx, result)
 		}
@@ -94,11 +97,11 @@ func (l *Loop) pass(ctx context.Context) error {
 		if errors.Is(err, errRebuild) {
 			continue
 		}
-		// Add the warnings about postponed reloads and late health checks.
+		// Add warnings for the objects whose reload is postponed, and for the Services whose health checks run behind schedule.
 		result = l.reloadLimiter.withWaitingProblems(result, snap)
 		result = l.withLateCheckWarnings(result, snap)
 		l.lastBuild = result
-		l.nextStatus.Objects = l.builtSnapshot
+		l.nextStatus.Objects = l.builtSnapshot // snap plus the background results, exactly as the build has used it
 		if err != nil {
 			l.nextStatus.Ready = false
 			return err
@@ -114,7 +117,7 @@ func (l *Loop) pass(ctx context.Context) error {
 func (l *Loop) finishPass(p Pass) {
 	l.nextStatus.Ready = true
 	l.nextStatus.LastPass = time.Now()
-	l.daemonConflict.markResolved()
+	l.daemonConflict.markResolved() // The pass has succeeded, so no second daemon is competing for this nginx.
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
 	}
@@ -177,7 +180,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	return result, nil
 }
 
-// requestBackgroundWork tells the resolver, the health checker and the key fetcher which items the build needs.
+// requestBackgroundWork tells the DNS resolver, the health checker and the fetcher of identity providers' keys which items the build needs.
 func (l *Loop) requestBackgroundWork(result *compose.Result) {
 	if l.cfg.Resolver != nil {
 		l.cfg.Resolver.Want(result.ExternalNames)
@@ -190,6 +193,8 @@ func (l *Loop) requestBackgroundWork(result *compose.Result) {
 	}
 }
 
+// startForRegexCheck starts nginx, so that it can compile regular expressions. A rejected profile (errRebuild) is not a failure here,
+// because the caller builds again anyway.
 func (l *Loop) startForRegexCheck(ctx context.Context, result *compose.Result) error {
 	err := l.reload(ctx, result.Model, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: l.stateBytes(result.Model)})
 	if err != nil && !errors.Is(err, errRebuild) {
@@ -263,7 +268,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 		l.log.Error("proxy not resumed", "err", err)
 	}
 	if !running {
-		return ctx.Err()
+		return ctx.Err() // This is usually nil. The caller sees from l.applied that nginx is down.
 	}
 	return l.resync(ctx)
 }
@@ -296,14 +301,15 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
 			return outcome.reloaded, err
 		}
-		// If nginx -t has rejected the configuration, a search for the faulty profiles may now be running. Meanwhile, a host that needs
-		// a new profile keeps its previous version, unless it has access control, which must not lag behind.
-		// Without a search, these two calls change nothing.
+		// If nginx -t has rejected the configuration, a background search for the faulty profiles may be running. Until it ends, nginx.conf lacks
+		// the new profiles, so the hosts that need them cannot be pushed as they are. If such a host has access control or belongs to a Gateway,
+		// updateProtectedHosts gives it all its changes except the new profile. freezeWaitingHosts keeps the other such hosts at their previous
+		// version. Without a search, the two calls change nothing.
 		served = l.updateProtectedHosts(served)
 		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
 
 		// Compare again, because the reload has changed nginx's state.
-		desired.State = l.restoreKeptObjects(state)
+		desired.State = l.restoreKeptObjects(state) // takes from the state log any last good objects that nginx has lost
 		diff = plan.Diff(l.applied, desired)
 	}
 	l.nextStatus.TooLarge = diff.Delta.TooLarge // the objects that are too large to be pushed
@@ -318,14 +324,16 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 	return outcome.reloaded || diff.Push, outcome.err
 }
 
-// reloadOutcome says how an attempt to reload nginx has ended. The zero value means that no reload was needed, or that it has to wait.
+// reloadOutcome says how an attempt to reload nginx has ended. In the zero value, nginx was not reloaded and nothing has failed: no reload
+// was needed, or it has to wait.
 type reloadOutcome struct {
 	reloaded bool
 	err      error // why the reload has failed
 }
 
-// reloadAndVerify reloads nginx. It returns an error only if the pass cannot go on to push. After a failed reload, nginx usually keeps
-// running with its old configuration, and can still take pushes.
+// reloadAndVerify reloads nginx. It reports two kinds of errors. If only the reload has failed, nginx usually keeps running with its old
+// configuration, so the pass can still push; that error is in reloadOutcome.err. If the pass cannot push either, for example because nginx
+// is down, the second result is set.
 func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Plan) (reloadOutcome, error) {
 	reloadErr := l.reload(ctx, m, diff)
 	if errors.Is(reloadErr, errRebuild) {
@@ -345,7 +353,8 @@ func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Pl
 	return outcome, nil
 }
 
-// rememberServedProfiles records which profiles the pushed routes use, so that the next nginx.conf keeps them.
+// rememberServedProfiles records which profiles the pushed routes use. The next nginx.conf must keep them, because these routes stay active
+// between that reload and the following push.
 func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	confInUse := desired.Config
 	if l.search != nil {
@@ -355,8 +364,8 @@ func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	l.servedDeps = profileDeps{identities: confInUse.Identities, fastcgi: confInUse.FastCGI}
 }
 
-// recordUnreachableCause makes Status report a port conflict or a deleted control socket, instead of the resulting connection error.
-// It returns cause.
+// recordUnreachableCause is called when nginx is unreachable after a failed reload. If the cause is a port conflict or a deleted control
+// socket, it makes Status report that, and not the resulting connection error. It returns cause.
 func (l *Loop) recordUnreachableCause(cause error) error {
 	l.unreachableCause = nil
 	var taken *portConflictError
@@ -403,6 +412,8 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 		}
 		return plan.Desired{}, errRebuild
 	}
+	// For an object that has become invalid, the state only says to keep nginx's last good version. If nginx has lost that version,
+	// restoreKeptObjects takes it from the state log.
 	return plan.Desired{Config: config, State: l.restoreKeptObjects(encoded), LuaBuild: l.cfg.Layout.LuaBuild, StateBytes: size}, nil
 }
 
@@ -410,7 +421,8 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
-	recordCommit := l.recordPush(state, delta) // prepares the history entry while the old objects are still known
+	// recordPush prepares the history entry while the old objects are still known. recordCommit stores that entry.
+	recordCommit := l.recordPush(state, delta)
 	l.appendToStateLog(l.revision, state, records)
 	l.heartbeats.Add(1)
 	pushCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -429,8 +441,9 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// appendToStateLog brings the state log to the given state. If the log is out of sync with nginx, it computes the log's own difference
-// instead of using records.
+// appendToStateLog brings the state log to the given state. records holds the difference between nginx's current state and that state.
+// Appending it is correct only if the log has the same content as nginx. Otherwise, the difference is computed again, starting from the
+// log.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
 		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()

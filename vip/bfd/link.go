@@ -40,7 +40,7 @@ type Link struct {
 // Status is the state of a session.
 type Status struct {
 	State string // "up", "init" or "down"
-	// DetectionTime is how long the router waits for a packet while the session is up.
+	// DetectionTime is how long the router waits for a packet from this host before it declares a failure. It is 0 unless the session is up.
 	DetectionTime time.Duration
 	// Broken is set from a failure until the session is up again, or until the router turns BFD off.
 	Broken bool
@@ -93,7 +93,8 @@ func socketFilter(router netip.AddrPort) []unix.SockFilter {
 	if router.Port() == MultihopPort {
 		minHopLimit = 0
 	}
-	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false; both jumps go to the last one.
+	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false. Both jumps lead to the last
+	// instruction, which drops the packet.
 	return []unix.SockFilter{
 		loadUDPOffset,
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: destinationPortOffset},         // load the 16 bits at X+K
@@ -167,15 +168,15 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
-		// The session fails if the router is silent for the detection time. But suppose that this process is paused for a second. Its read
-		// then times out, although the router's packets are waiting. So the silence is measured up to the start of a read, not its end.
-		// After a pause, the next read finds the packets.
+		// The session fails if the router is silent for the detection time. Only the time before readStart counts as silence, because this
+		// process may be paused during the read, say for a second. The read then times out although the router's packets are waiting in the
+		// socket. The next read finds them, and the session stays up.
 		readStart := time.Now()
 		timeout := max(time.Until(s.nextWakeup()), time.Millisecond) // With a deadline in the past, the read would not even be attempted.
 		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout))      // fails only after ctx is canceled
 		n, err := in.Read(buffer)
-		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other errors
-		// are ignored, because they stem from ICMP messages about earlier packets.
+		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other read errors
+		// only report ICMP messages about earlier packets, and are ignored.
 		hasFailed := false
 		if err == nil {
 			hasFailed = l.handlePacket(buffer[:n])

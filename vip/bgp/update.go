@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// prefixesPerUpdate limits the prefixes in one BGP UPDATE. They take at most 2,550 of the message's 4,096 bytes, which leaves room
-	// for maxCommunities large communities.
+	// prefixesPerUpdate limits the prefixes in one BGP UPDATE. At 17 bytes for an IPv6 prefix, they take at most 2,550 of the message's 4,096
+	// bytes. That leaves room for maxCommunities large communities.
 	prefixesPerUpdate = 150
 	// maxCommunities limits the communities of one prefix. They can add up if several configured advertisements select the same prefix.
 	maxCommunities   = 100
@@ -30,7 +30,8 @@ func (s *session) syncRoutes() error {
 	p := s.peer
 	desired, _ := p.speaker.snapshot()
 	addresses := desired.addresses
-	// If BFD to this router has failed, announce only the addresses that no healthy session can carry.
+	// If BFD to this router has failed, the link may drop traffic. So use this router only as a last resort, for the addresses that no healthy
+	// session can carry.
 	if p.bfdIsBroken() {
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reachability(a) == Reachable })
 	}
@@ -48,7 +49,8 @@ func (s *session) syncRoutes() error {
 		p.announcedRevision = desired.revision
 		p.state.UnsentReason = unsentReason
 	})
-	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
+	// End-of-RIB tells a router with graceful restart to drop the routes that it has kept from the previous process. So do not send it before
+	// the first routes have replaced those. If no routes come, a timer of the session sends it later.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
 	}
@@ -87,6 +89,8 @@ func (s *session) omitsFamilyOnPurpose(family bgpconfig.Family, plan bgpconfig.P
 	})
 }
 
+// whyFamilyIsUnsendable explains why the session cannot carry a family: either this host has no next hop for it, or the router does not
+// accept it.
 func (s *session) whyFamilyIsUnsendable(family bgpconfig.Family) string {
 	if routerAcceptsFamily := slices.Contains(s.families, family); routerAcceptsFamily {
 		return fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
@@ -143,6 +147,7 @@ func (s *session) newAnnouncement(prefixes []netip.Prefix, routeAttributes bgpco
 		multiprotocol, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), nlri(prefixes), hops...)
 		attributes = append(attributes, multiprotocol)
 	}
+	// BGP expects the attributes in ascending order of their types.
 	slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
 	return packet.NewBGPUpdateMessage(nil, attributes, announced)
 }

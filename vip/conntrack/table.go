@@ -99,7 +99,8 @@ func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetl
 	}, onResponse)
 }
 
-// tupleKey returns the key of the packets that travel from one address to another, on either side of a flow and in either direction.
+// tupleKey returns the key of the packets that travel from one address to another. It works for either side of a flow and for either
+// direction. In the result, Client just means the source, and Service the destination.
 func tupleKey(protocol uint8, from, to netip.AddrPort) Key {
 	return Key{Protocol: protocol, Client: from, Service: to}
 }
@@ -133,14 +134,17 @@ func (t *Table) Add(f Flow) error {
 		tcp)
 }
 
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception.
-// Suppose that the client runs on this host, and connects to a VIP that another host serves. This host already tracks those packets,
-// without NAT. If a copy replaced that transit entry, both hosts would translate the packets. So Put then changes nothing.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, but does nothing if the conflict
+// is with a transit entry.
+//
+// A transit entry tracks packets that pass through this host, but that another host translates. For example, a client on this host connects
+// to a VIP that another host serves. This host then already tracks those packets, without NAT. If a copy replaced that entry, both hosts
+// would translate the packets.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
-	// Look for the conflict on the client's side.
+	// Add has found a conflict. First look at the client's side, where the entry may simply be an earlier copy of this flow.
 	old, found := t.Find(f.Key)
 	if old.isTransit(f.Key) {
 		return nil
@@ -153,13 +157,14 @@ func (t *Table) Put(f Flow) error {
 			return nil
 		}
 	}
-	// The flow may also pass through this host on the backend's side, after another host has translated it.
+	// Look for a transit entry on the backend's side. The flow may pass through this host after another host has translated it.
 	toBackend := tupleKey(f.Protocol, f.Source, f.Backend)
 	backendSide, _ := t.Find(toBackend)
 	if backendSide.isTransit(toBackend) {
 		return nil
 	}
-	// Remove the conflicting entries of both sides, and try again.
+	// Remove the conflicting entries of both sides, and try again. An entry conflicts on the backend's side if it expects the same replies, so
+	// it is found by the tuple of those replies.
 	fromBackend := tupleKey(f.Protocol, f.Backend, f.Source)
 	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
@@ -190,7 +195,7 @@ func (t *Table) setClosingState(k Key, state byte) error {
 	return t.request(msgNew, noFlags, k, nil,
 		nfnetlink.Nested(ctaProtoInfo, tcp),
 		encodeUint32(ctaTimeout, timeoutSeconds),
-		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // set only the masked bit to 0
+		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // the mask limits the new value 0 to the bit Active
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
@@ -207,7 +212,7 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 	return f, err == nil
 }
 
-// isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
-// or the backend is on this host, or is routed through it.
-// Such an entry lacks headgate's mark, and k is its original tuple. The result is false for the zero Flow of a failed Find.
+// isTransit reports whether an entry that Find(k) has returned is a transit entry; see Put. Such entries exist if the client or the backend
+// is on this host, or is routed through it. They lack headgate's mark, and k is their original tuple, not their reply tuple. The result is
+// false for the zero Flow of a failed Find.
 func (f Flow) isTransit(k Key) bool { return !f.HasHeadgateMark && f.Key == k }

@@ -7,9 +7,9 @@
 // socket, because it still has the VIP. It neither replies to ARP for the VIP (arp_ignore) nor uses the VIP in ARP requests
 // (arp_announce). IPv6 behaves like this by default. If several hosts may have the connection, they form a [Ring].
 //
-// The hosts must be on one Ethernet segment. nginx must listen on the wildcard address, because the rule cannot distinguish a listener
-// on the VIP from a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets
-// out.
+// The hosts must be on one Ethernet segment. nginx must listen on the wildcard address: if it listened on the VIP itself, the rule would
+// mistake the listening socket for a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let
+// untracked packets out.
 //
 // If an address is announced over BGP, routers may send its packets to any host at any time. The ring for such addresses uses a [Tunnel].
 package drain
@@ -61,12 +61,14 @@ type Drainer struct {
 	loopbackAddresses *addr.Set     // the VIPs that this host has added to the loopback interface
 	wake              chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu                sync.Mutex               // guards the fields below
-	socket            socket                   // the connection to nftables
-	loopbackDeadlines map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
-	keptElements      map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
-	targetsByVIP      map[netip.Addr]target    // by VIP: where its packets are forwarded
-	tableWritten      map[string]bool          // by family: whether the table exists and this process has written it
+	mu     sync.Mutex // guards the fields below
+	socket socket     // the connection to nftables
+	// A kept VIP is both an address on the loopback and an element of the nftables set "kept". loopbackDeadlines says when each address leaves
+	// the loopback. keptElements says when each element expires, which is later (see keptElementExpiry).
+	loopbackDeadlines map[netip.Addr]time.Time
+	keptElements      map[netip.Addr]time.Time
+	targetsByVIP      map[netip.Addr]target // by VIP: where its packets are forwarded
+	tableWritten      map[string]bool       // by family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
@@ -131,7 +133,8 @@ func (d *Drainer) adoptKernelState() error {
 		if len(d.desiredKeptElements(fam)) == 0 {
 			continue
 		}
-		// Rewrite the table, because an older release may have written it without the rules for packet copies (see Ring.Copies).
+		// This host keeps VIPs of this family, so it must recognize the packet copies that other hosts send (see Ring.Copies). An older release
+		// may have written the table without the rules for that, so rewrite it.
 		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -155,8 +158,9 @@ func (d *Drainer) Available(vip netip.Addr) error {
 type Ring struct {
 	Hosts int // the number of hosts including this one, at most [MaxHosts]
 	// Copies allows packet copies. A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer
-	// connection on another host. With Copies, it processes the packet, and also sends a marked copy around the ring. Set it only if all
-	// hosts except the owner have called Keep. Other hosts do not recognize the mark, and would respond to a copy with a reset.
+	// connection on another host. With Copies, the host processes the packet, and also sends a marked copy around the ring. Set Copies only if
+	// all hosts except the owner have called Keep. A host that has not called Keep does not recognize the mark, and would respond to a copy
+	// with a reset.
 	Copies bool
 	// TakeoverID is a new number for each planned move to this host. The host records each new connection together with this number, so
 	// it knows which connections began since the move, and are certainly its own. It is 0 if this host does not own the VIPs, or did not
@@ -172,9 +176,11 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxDuration] away.
 // A further call replaces the host and the deadline atomically.
 //
-// oldOwner is the other host's address on a shared network, in the same family as the VIPs. A link-local address needs this host's
-// interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as in ::ffff:169.254.0.2%eth0.
-// The error wraps [ErrNotOnLink] if the host is behind a router.
+// oldOwner is the address of the host that gets the packets. In a ring, that is the next host, which need not be the latest owner. The
+// address must be on a shared network, and in the same family as the VIPs. The error wraps [ErrNotOnLink] if the host is behind a router.
+//
+// A link-local address needs this host's interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as
+// in ::ffff:169.254.0.2%eth0.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
 func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
@@ -382,6 +388,7 @@ func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
 	}
+	// Add the VIPs to the nftables set "kept". A failure is only logged, because the set is needed only to recognize packet copies.
 	for _, fam := range families() {
 		if err := d.updateKeptSet(fam, addresses); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
@@ -404,8 +411,8 @@ func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 }
 
 // keptElementExpiry returns when the set element of a VIP expires, given the VIP's deadline on the loopback. The element lives twice as
-// long as needed. For example, a VIP that is kept for 10 minutes gets an element for 20. If Keep is called again 5 minutes later, the
-// element still lasts long enough, and nftables need not be updated.
+// long as needed, plus expiryMargin, so that extending the deadline rarely needs a change in nftables. For example, a VIP that is kept for
+// 10 minutes gets an element for 20 minutes. If Keep asks for another 10 minutes after 5, the element still lasts long enough.
 func keptElementExpiry(deadline time.Time) time.Time {
 	remaining := time.Until(deadline)
 	return deadline.Add(remaining + expiryMargin)

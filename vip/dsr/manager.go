@@ -31,8 +31,8 @@ const (
 	// Each host "offers" the ports that it can serve with DSR to the other hosts. If a host does not offer a port, that is reported only
 	// after offerGracePeriod, because the host may be restarting, or may not have read the Service yet.
 	offerGracePeriod = 10 * time.Second
-	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
-	// duration, to limit the CPU load.
+	// The kernel records the node of each flow in a flow table. A scan reads the table of a port, to create and renew pins. The ports with
+	// pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its duration, to limit the CPU load.
 	scanInterval    = 10 * time.Second
 	scanPauseFactor = 20
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
@@ -77,11 +77,12 @@ type NetworkAttachment struct {
 	Networks []reach.Network
 }
 
-// port is the state of a service port for which DSR is requested, or which still has DSR connections.
+// port is the state of a service port for which DSR is requested, or which still has DSR connections. Requesting DSR only starts the tests
+// of whether it is possible. shouldEnableDSR decides when it is turned on.
 type port struct {
 	NetworkAttachment
 	requestedDSR *forward.Direct  // nil if DSR is no longer requested
-	service      *forward.Service // the unmodified input of Adapt
+	service      *forward.Service // the port's configuration as it was passed to Adapt
 	dsrEnabled   bool             // DSR is turned on
 	choice       nodeChoice       // the nodes that are excluded because they fail their probes
 	drain        drainState       // the connections that remain after DSR was turned off
@@ -90,7 +91,7 @@ type port struct {
 	adaptedPins, installedPins *Pins     // the pins that belong to those two versions
 	pendingScans               int       // scans that must run even if the port has no pins
 	scanNow                    bool      // the next scan must not wait for scanInterval
-	blockedSince               time.Time // since when another host has not offered the port
+	blockedSince               time.Time // when this host noticed that another host does not offer the port; zero if all do
 }
 
 // Manager holds the DSR state of one host. Its methods are safe for concurrent use.
@@ -137,14 +138,16 @@ func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
 	}
 }
 
-// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins.
+// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. A forward.Service
+// describes how the kernel forwards one port. attachmentOf says how such a port is attached to this host's networks.
 func (manager *Manager) Adapt(
 	services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment,
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track each port that requests DSR (Direct), or that may still have DSR connections. The signs of the latter are pins and the flag
-	// Masquerade, which the daemon sets for a transition period after DSR was turned off.
+	// Track each port that requests DSR, which it does by setting Direct. Also track each port that may still have DSR connections from
+	// earlier. There are two signs of that: the port has pins, or it has the flag Masquerade. The daemon sets that flag after DSR was turned
+	// off, until those connections have ended ("drained").
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
@@ -184,8 +187,8 @@ func (manager *Manager) switchDSR(key forward.Key, p *port) {
 		p.drain = drainState{turnedOffAt: time.Now()}
 	}
 	p.dsrEnabled = enable
-	// The port is in its transition period, but we have not seen DSR go off. So that happened before this process started. Other hosts may
-	// still have DSR connections, so drain from now on.
+	// The daemon sets Masquerade while the port drains. If turnedOffAt is still zero then, DSR was turned off before this process started.
+	// Other hosts may still have DSR connections, so count the draining from now.
 	if p.service.Masquerade && p.drain.turnedOffAt.IsZero() {
 		p.drain.turnedOffAt = time.Now()
 	}
@@ -200,8 +203,8 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	} else {
 		p.choice = nodeChoice{}
 	}
-	// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
-	// nodes may drop packets from the service address.
+	// If no node is usable, new connections fall back to NAT. With Masquerade, their source is this host's own address. Without it, the source
+	// would be the service address, and nodes may drop packets that come from that address.
 	s.Masquerade = s.Masquerade || p.choice.fallsBackToNAT
 
 	if len(nodes) > 0 {
@@ -209,8 +212,10 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 		p.adapted = s
 		return
 	}
+	// No node gets new connections, because DSR is off or no node is usable. The port still needs DSR rules if it may have old connections.
+	// While scans are pending, such connections may not have been found and pinned yet.
 	mayHaveConnections := p.dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
-	if key.Transport == model.TCP && mayHaveConnections {
+	if key.Transport == model.TCP && mayHaveConnections { // A UDP flow can move to another node, but a TCP connection would break.
 		s.Direct = &forward.Direct{} // DSR rules without nodes serve only the existing connections.
 		p.adapted = s
 		return
@@ -226,7 +231,7 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 
 // shouldEnableDSR decides whether DSR is on for a port. The caller must hold the lock.
 func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
-	// On means that the Service's status tells the nodes to accept the address.
+	// The daemon sets On once the Service's status has the ipMode VIP, which tells the nodes to accept the service address.
 	if p.requestedDSR == nil || !p.requestedDSR.On {
 		return false
 	}
@@ -234,11 +239,11 @@ func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	if p.service.Local || manager.localVerdict(p).Obstacle != "" {
 		return false
 	}
-	// Other hosts can keep DSR from being turned on, but they cannot turn it off here.
+	// The other hosts matter only for turning DSR on. Once it is on, it stays on even if another host stops offering the port.
 	if p.dsrEnabled {
 		return true
 	}
-	anotherHostLacksDSR := manager.blockerOf(key).confirmed
+	anotherHostLacksDSR := manager.blockerOf(key).confirmed // confirmed is false if the other host has merely not responded
 	return !anotherHostLacksDSR
 }
 
@@ -283,7 +288,7 @@ func (manager *Manager) Run(ctx context.Context) error {
 		for _, name := range hostsToSync {
 			syncing.Go(func() { manager.syncWith(ctx, name) })
 		}
-		// Pin the flows, and start the probes that are due.
+		// Scan the flow tables in order to pin flows, and start the probes that are due.
 		if began := time.Now(); began.After(nextScan) {
 			manager.scanFlows(manager.preparePeriodicScan())
 			nextScan = time.Now().Add(max(scanInterval, scanPauseFactor*time.Since(began)))
@@ -294,7 +299,7 @@ func (manager *Manager) Run(ctx context.Context) error {
 			checking.Go(func() { manager.runCheck(ctx, job) })
 		}
 		manager.mu.Lock()
-		// Report a change only if this host has DSR state now, or had some in the last round.
+		// needsAdapt is also set when hosts join or leave the group. Ignore it if this host has no DSR state, and had none in the last round.
 		hasOrHadState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0 || lastMetadata != ""
 		changed := manager.needsAdapt && hasOrHadState
 		currentMetadata := manager.stateChecksum() // a checksum of the DSR state, or "" if there is none

@@ -20,16 +20,18 @@ const (
 	keptIncarnations = 8
 	// challengesPerInterval is how often a member is challenged while its heartbeats are overdue.
 	challengesPerInterval = 4
-	// largeGroupSize is the number of members at which this host starts to send fewer heartbeats over TCP.
+	// largeGroupSize defines a large group: with at least this many other hosts, this host sends fewer heartbeats over TCP.
 	largeGroupSize = 5
 )
 
 // monitor is the state machine that decides whether the other hosts of the group (the members) are alive. It does no I/O: the caller
 // passes in packets and the current time, and takes the queued events and challenges.
 //
-// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. A heartbeat could be a replay, so a member is
-// Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts are Crashed, Silent (timed out) and Left
-// (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
+// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. Messages and the type DetectorStatus call a
+// channel a "detector".
+//
+// A heartbeat could be a replay, so a member is Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts
+// are Crashed, Silent (timed out) and Left (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
 //
 // For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
 // After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
@@ -45,7 +47,7 @@ type monitor struct {
 	duplicateSelf    member    // stands for another process that uses this host's name, so that it can be challenged like a member
 
 	events      []Event           // undelivered events, oldest first
-	loggedCount int               // how many of the undelivered events have been logged
+	loggedCount int               // the caller has already logged this many events at the start of the queue
 	challenges  []queuedChallenge // challenges to send
 }
 
@@ -70,8 +72,9 @@ func (c monitorConfig) quietLeadTime() time.Duration {
 	return min(c.interval, c.memberTimeout()/3)
 }
 
-// stallThreshold is how late a tick must be to count as a stall of this process. A shorter delay goes unnoticed. It must not skip the
-// whole time between Quiet and Silent, in which the member is challenged, so the threshold is at most quietLeadTime.
+// stallThreshold is how late a tick must be to count as a stall of this process, for example because its virtual machine was paused. A
+// shorter delay is ignored. The threshold is at most quietLeadTime. Otherwise an ignored delay could skip the whole time between Quiet and
+// Silent, and a member would be declared Silent without having been challenged.
 func (c monitorConfig) stallThreshold() time.Duration {
 	return min(c.interval*3/4, c.quietLeadTime())
 }
@@ -86,13 +89,13 @@ type member struct {
 	Member
 	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
 	pastIncarnations []uint64
-	verdict          Kind
+	verdict          Kind      // Up, Crashed, Silent or Left; 0 until the member has responded for the first time
 	verdictTime      time.Time // when the verdict was reached
 	reason           string
 	channels         map[ChannelName]*channelState
 
 	publishedState []byte // the payload that the member has published
-	stateSequence  uint64 // the sequence number of the packet that carried state
+	stateSequence  uint64 // the sequence number of the packet that carried publishedState
 
 	nonce         [nonceBytes]byte // the nonce of the outstanding challenge
 	nonceCreated  time.Time        // zero if no challenge is outstanding
@@ -132,17 +135,17 @@ func (m *monitor) start(now time.Time) {
 // setMembers replaces the watched members. Members that were already watched keep their state.
 func (m *monitor) setMembers(members []Member) {
 	wanted := map[string]bool{}
-	for _, p := range members {
-		wanted[p.Host] = true
-		known := m.members[p.Host]
+	for _, wantedMember := range members {
+		wanted[wantedMember.Host] = true
+		known := m.members[wantedMember.Host]
 		if known == nil {
 			known = &member{channels: map[ChannelName]*channelState{}}
 			for _, name := range m.channels {
 				known.channels[name] = &channelState{DetectorStatus: DetectorStatus{Channel: name}}
 			}
-			m.members[p.Host] = known
+			m.members[wantedMember.Host] = known
 		}
-		known.Member = p
+		known.Member = wantedMember
 	}
 	for host := range m.members {
 		if !wanted[host] {
@@ -317,7 +320,7 @@ func (m *monitor) handleDialRefused(now time.Time, host, why string) {
 	peer.crashSuspected = true
 	peer.suspicion = "its session ended, and the redial: " + why
 	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
-	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
+	peer.nonceCreated = time.Time{} // Force a new nonce, because a response to the old one may have been sent before the crash.
 	m.challenge(now, peer)
 }
 
@@ -329,7 +332,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 		if peer.verdict != Up {
 			continue
 		}
-		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond)
+		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond) // checkTimeouts compares with ">", not ">="
 		silentAt := later(timeoutExceededAt, m.graceUntil)
 		deadline := silentAt
 		if !peer.quietReported {
@@ -367,8 +370,8 @@ func (m *monitor) scheduleEarlierTick(now time.Time) bool {
 	return true
 }
 
-// confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself late, it extends the deadline,
-// because the member's response may be waiting in a socket buffer.
+// confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself more than an interval late, it extends
+// the deadline instead, because the member's response may be waiting unread in a socket buffer.
 func (m *monitor) confirmCrashes(now time.Time) {
 	for _, peer := range m.sortedMembers() {
 		if !peer.crashSuspected || now.Before(peer.crashDeadline) {
@@ -430,7 +433,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 		return
 	case memberIdle > m.quietThreshold():
 		m.challenge(now, peer) // its heartbeats may only be late
-		// Quiet precedes Silent by a fixed time, so its grace period ends earlier by the same time.
+		// Quiet is due quietLeadTime before Silent, so the grace period for Quiet also ends that much earlier.
 		quietGraceUntil := m.graceUntil.Add(-m.quietLeadTime())
 		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
@@ -452,7 +455,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 // checkChannel reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any channel.
 func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, memberIdle time.Duration) {
-	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime))
+	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime)) // The time before the member became Up does not count.
 	channelTimedOut := channelIdle > missesUntilChannelLost*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
 	receivedRecently := !ch.LastReceived.IsZero() && now.Sub(ch.LastReceived) <= m.memberTimeout()
@@ -527,8 +530,8 @@ func (m *monitor) handleOwnName(now time.Time, p packet) {
 // reportOwnNameClash reports that another live process uses this host's name.
 func (m *monitor) reportOwnNameClash(now time.Time) {
 	m.duplicateSelf.Host = m.self
-	m.duplicateSelf.incarnation = m.incarnation
-	m.duplicateSelf.nonceCreated = time.Time{}
+	m.duplicateSelf.incarnation = m.incarnation // emit copies this into the event, which is about this host
+	m.duplicateSelf.nonceCreated = time.Time{}  // ends the outstanding challenge, so that a replayed response does not count
 	m.reportClash(now, &m.duplicateSelf, "another process bears the name of this host: give each host a name of its own")
 }
 

@@ -13,8 +13,8 @@ import (
 	"headgate/vip/drain"
 )
 
-// These chains handle virtual IP addresses (VIPs) that are announced over BGP, called "routed". If all hosts announce such an address
-// at once it is "spread", and routers may send its packets to any host.
+// This file writes the chains for virtual IP addresses (VIPs) that are announced over BGP. The code calls such an address "routed". If all
+// hosts announce it at once, it is also "spread", and routers may send its packets to any host.
 //
 // An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where
 // the next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination
@@ -25,8 +25,8 @@ const (
 	spreadChain         = "spread" // the source NAT for spread addresses
 )
 
-// addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
-// cannot look it up in a set.
+// addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, instead of looking it
+// up in a set. The nftables library encodes such a lookup in a form that crashes "nft list".
 type addrRange struct{ first, last netip.Addr }
 
 // matches returns the expressions that test whether a loaded address is in the range.
@@ -43,7 +43,8 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	for _, a := range selected {
 		wanted[a] = f.hasFamilyOf(a)
 	}
-	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between.
+	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between. The VIPs are those
+	// from the address pools and those from the configuration.
 	previousWanted := false
 	for _, a := range slices.SortedFunc(slices.Values(slices.Concat(n.Pooled, n.VIPs)), netip.Addr.Compare) {
 		if wanted[a] && previousWanted {
@@ -91,11 +92,13 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 // over the connection.
 func (t *table) writeSNATToVIP() {
 	t.writeSpreadSNAT()
-	addRule := t.resetChain(&nftables.Chain{Name: "movable"})
+	addRule := t.resetChain(&nftables.Chain{Name: "movable"}) // writeSource sends connections here if their backend can reply to the VIP
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
-	// On other VIPs, TCP may use any source port from lowestPort on. The last rule covers UDP, and sets no port range.
+	// The remaining VIPs are not spread, so this host need not share their ports with other hosts. TCP may use any source port from lowestPort
+	// (16384) on. The last rule covers UDP: it sets the source address to the connection's original destination, which is the VIP, and leaves
+	// the choice of the port to the kernel.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
@@ -137,17 +140,19 @@ func hasDrainMark(kind uint32) part {
 //   - UnknownFlow: a packet to a service port, for a connection that this host does not know.
 //   - PossibleReply: perhaps a backend's reply to a connection that another host has forwarded.
 //
-// A possible reply goes to no service port, so our filter rules would drop it. It is accepted here instead. That opens no port:
-// the packet is first offered to the other hosts, and if it comes back, it has to pass the filter rules after all.
+// A possible reply is not addressed to a service port, so our other rules would drop it. This chain accepts it instead. That does not open
+// a port, because vip/drain first offers the packet to the other hosts. If no host takes it and it comes back, it has to pass our other
+// rules after all.
 func (t *table) writeClassification() {
-	const confirmed = 1 << 3 // IPS_CONFIRMED
-	const localFlow = 0
+	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack has seen the connection before this packet
+	const localFlow = 0      // the mark with none of vip/drain's bits
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	// Flows that this host knows: forwarded ones, and then any other tracked ones.
+	// First the connections that conntrack knows. One that this host forwards to a backend stays here. A TCP connection that is not forwarded
+	// keeps the mark Unclassified, so that vip/drain looks for its socket. A flow of any other protocol stays here.
 	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
-	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // leave the decision to the socket lookup
+	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)
 	addRule(tracked, setDrainMark(localFlow), returnToCaller)
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmp), returnToCaller)
@@ -160,7 +165,8 @@ func (t *table) writeClassification() {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
 		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}
-	// On a configured VIP, a local socket takes precedence. Any other packet to a port in the NAT source range may be a backend's reply.
+	// The packet is for no service. On a VIP from the configuration, it may still be for a local program, so keep the mark Unclassified if
+	// there is a socket. Otherwise it may be a backend's reply, if its port is one that NAT uses as a source port (lowestPort or above).
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
 	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.PossibleReply), accept())
 }

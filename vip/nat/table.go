@@ -40,8 +40,9 @@ type table struct {
 	conn              *nftables.Conn // nil while the kernel's state is unknown
 	socket            *netlink.Conn  // the socket of conn, for setting deadlines
 	transactionWeight int            // the size of the pending transaction
-	// addAffinityRule appends to the chain that records the session affinity of all services. A change to a service empties that chain.
-	// The field is set from then on, until the chain has been refilled at the end of the update.
+	// addAffinityRule appends a rule to the chain that records the session affinity of all services. Before a service's rules change,
+	// clearAffinityChain empties that chain and sets this field. At the end of the update, refillAffinityChain writes the rules and resets it
+	// to nil.
 	addAffinityRule func(...part)
 	err             error // the first error in the pending transaction
 
@@ -65,8 +66,8 @@ type table struct {
 	drops        dropDetector // notices connections that a firewall drops
 
 	// With direct server return (DSR), a hash picks a node for each flow, and the node replies to the client without passing this host.
-	pins           map[forward.Key]*dsr.Pins    // the flows that should go to another node than the hash says
-	direct         map[forward.Key]*directState // the pins and node numbers that are in the kernel
+	pins           map[forward.Key]*dsr.Pins    // the wanted pins; a pin keeps a flow on another node than the hash says
+	direct         map[forward.Key]*directState // the pins and node numbers that are already in the kernel
 	directChanged  bool                         // DSR was turned on or off for a port, so its base chains must be rewritten
 	directUnhooked bool                         // the base chains for DSR are currently removed
 }
@@ -120,7 +121,7 @@ func (t *table) close() {
 	t.addAffinityRule = nil
 }
 
-// These are types of netlink attributes.
+// These numbers identify netlink attributes.
 const (
 	tableNameAttribute   = 1 // the table's name; it has this type in messages about tables, chains, rules and sets alike
 	tableHandleAttribute = 4 // NFTA_TABLE_HANDLE
@@ -167,7 +168,8 @@ func (t *table) readHandle() (handle uint64) {
 
 // intact returns false if another program has deleted, replaced or flushed the table.
 func (t *table) intact() bool {
-	// A flush keeps the table and its handle, but empties the chains. The forward chain always has rules otherwise.
+	// A flush keeps the table and its handle, but empties the chains. The chain forwardChain always has rules, so it is empty only after a
+	// flush.
 	rules := 0
 	err := t.list(unix.NFT_MSG_GETRULE, func(nfnetlink.Attributes) { rules++ }, nfnetlink.Text(unix.NFTA_RULE_CHAIN, forwardChain)...)
 	return err == nil && rules > 0 && t.readHandle() == t.handle
@@ -176,7 +178,7 @@ func (t *table) intact() bool {
 func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.table, Name: name} }
 
 func (t *table) addSet(s *nftables.Set) {
-	// Rules refer to sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
+	// Rules refer to sets by name, so the ID is arbitrary. It is set only to keep the library from taking one from its global counter.
 	s.ID = 1
 	s.Table = t.table
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
@@ -212,6 +214,7 @@ func (t *table) replaceSet(set string, keys map[string]bool) {
 	t.setContents[set] = maps.Clone(keys)
 }
 
+// commit sends the pending transaction to the kernel, and waits for the result.
 func (t *table) commit() error {
 	defer t.yieldCPU()
 	t.transactionWeight = 0
@@ -245,7 +248,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			continue
 		}
 		t.writeService(s)
-		if known && HasAffinity(s) {
+		if known && HasAffinity(s) { // Only a service that was already in the kernel can have clients that are tied to former backends.
 			changedWithAffinity = append(changedWithAffinity, s)
 		}
 		if err := t.commitIfFull(); err != nil {

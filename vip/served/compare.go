@@ -58,9 +58,11 @@ func (s Summary) Known() bool { return s.Scope != 0 }
 
 // Host is a candidate for owning an address, with its health grade and its state.
 type Host struct {
-	// Grade holds the host's known faults, and rates them as Current, Impaired, Stale or Down, from best to worst.
+	// Grade holds the host's known faults, such as grade.DiskUnwritable. The worst of them rates the host as Current, Impaired, Stale or Down,
+	// from best to worst.
 	Grade grade.Assessment
-	// Level is that rating as a number, where higher is worse. A host that cannot serve this particular address has the level of Down.
+	// Level is that rating as a number, where higher is worse. Unlike Grade, it is specific to one address: a host that cannot serve that
+	// address has the Level of Down.
 	Level int
 	State Summary
 }
@@ -79,17 +81,18 @@ const (
 	Better
 )
 
-// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is
-// down, how recent its state is, and its remaining faults.
-// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, other is
-// only Steadier. Once other has received a change, it is Better.
+// Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is down,
+// how recent its state is, and its remaining faults.
+//
+// For example, suppose that own has lost its connection to the cluster, and is Stale. As long as both serve the same objects, the verdict
+// is only Steadier. Once other has received a change that own lacks, the verdict is Better.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
 	if otherUnfit && !ownUnfit {
 		return Worse
 	}
 	if ownUnfit && !otherUnfit {
-		// The other host may only look fit because its daemon has not reported any state. That does not justify a move.
+		// The other host may only look fit because its daemon is stopped or starting, and has reported no state. That does not justify a move.
 		if other.IsNotProbingNodes() && !other.State.Known() {
 			return Preferred
 		}
@@ -121,13 +124,14 @@ func compareStates(own, other *Host) Verdict {
 		return Unrelated // the host with the newer state has an incomplete installation, so each host is better in one respect
 	case ownIsNewer:
 		return Worse
-	case own.Level < grade.Stale.Level():
-		return Preferred // this host still reads its source, so give it time to catch up
+	case own.Level < grade.Stale.Level(): // From here on, own has the older state.
+		return Preferred // own is not Stale, so it still reads its source. Give it time to catch up.
 	}
 	return Better
 }
 
-// verdictIfOwnFault handles a fault that exactly one host has. It returns verdict if that is this host, and Worse if it is the other.
+// verdictIfOwnFault handles a fault that exactly one of the two hosts has. If own has it, other is the better host, and the result is the
+// given verdict. If other has it, the result is Worse.
 func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revive // an observed fact, not a switch
 	if isOwnFault {
 		return verdict
@@ -161,8 +165,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Exactly one host is down. Compare only gets here if downComparedTo has excused it, because the other host may have the same
-		// fault without knowing it.
+		// Exactly one host is down. Compare lets that case get here only if the healthier host may have the same fault without knowing it (see
+		// downComparedTo). A move would not help then.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -184,11 +188,13 @@ func compareFaults(own, other *Host) Verdict {
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && otherFailing == 0:
-		return Better // without its daemon, this host also runs no health checks
+		// For a host without a daemon, all sources count as failing, which would only make other Steadier below. But such a host also runs no
+		// health checks, so other is Better.
+		return Better
 	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
 		return Equal // each host misses a source that the other can read
 	case ownFailing != otherFailing:
-		// one host misses all the sources that the other misses, and more
+		// Every source that fails on one host also fails on the other, which has at least one further failing source.
 		return verdictIfOwnFault(onlyOwnFailing != 0, Steadier)
 	case own.Grade.Has(grade.DiskUnwritable) != other.Grade.Has(grade.DiskUnwritable): // only one host has a full or unwritable disk
 		return verdictIfOwnFault(own.Grade.Has(grade.DiskUnwritable), LessImpaired)
@@ -222,9 +228,11 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.FilesMissing) && !other.Grade.Has(grade.FilesMissing)
 }
 
-// downComparedTo reports whether h counts as down when it is compared with other. One case is excused. Suppose that the cluster's nodes
-// become unreachable for both hosts, while the daemon of other is stopped. Only h notices, and is down. other looks healthier, but
-// moving the address there would not help. A host whose daemon has never responded (grade.NoDaemon) is not excused.
+// downComparedTo reports whether h counts as down when it is compared with other. Normally that just means that its Level is Down.
+//
+// The exception is a fault that other may have too, without knowing it. Suppose that the cluster's nodes become unreachable for both hosts,
+// while the daemon of other is stopped. Only h notices, and is Down. other looks healthier, but moving the address there would not help, so
+// h is excused. h is never excused if its own daemon has not responded yet (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -235,14 +243,15 @@ func (h *Host) downComparedTo(other *Host) bool {
 	return !isExcused
 }
 
-// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. It repeats the Tracker's checks
-// for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
+// UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. The Tracker of h normally sets that
+// flag for outdated shares and missing routes. But it needs Reports from the daemon of other for that, and gets none while that daemon is
+// stopped. So this function repeats both checks on the Summaries, which the VIP processes keep exchanging.
 func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
 	if ours.Is(Unfit) {
 		return true
 	}
-	// An unfit host is no standard to compare with, and an unknown state cannot be compared.
+	// If other is unfit itself, it says nothing about h. And if the state of h is unknown, there is nothing to compare.
 	if theirs.Is(Unfit) || !ours.Known() {
 		return false
 	}
@@ -251,8 +260,8 @@ func (h *Host) UnfitComparedTo(other *Host) bool {
 	if hasOutdatedShares {
 		return true
 	}
-	// A new host with 3 routes is unfit next to a host with 200. But if that host can no longer read their common cluster, its extra
-	// routes may have been deleted in the meantime.
+	// A new host with 3 routes is unfit next to a host with 200. The exception is that the host with 200 can no longer read their common
+	// cluster, because its extra routes may then have been deleted in the meantime.
 	otherCannotReadCluster := sameCluster && ours.Cluster != 0 && theirs.FailingSources&MainSourceBit != 0
 	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !otherCannotReadCluster
 }

@@ -82,9 +82,11 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 		m.logGradeChange(assessment)
 	}
 	r := &m.recovery
+	// If the fault has lasted as long as the handover delay of the previous grade, VIPs may have moved because of it.
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
 		r.causedHandover = true
 	}
+	// Record the start or the end of a fault. The grade Current is the healthy one.
 	switch {
 	case assessment.IsFault() && r.faultSince.IsZero():
 		r.faultSince = now
@@ -163,8 +165,9 @@ func (m *member) assessment() grade.Assessment {
 	return m.grade
 }
 
-// degradedReason explains why this host's grade is not current, or returns "". This process may deliberately run without the headgate
-// daemon, so a missing daemon is reported only if a live member has the grade current.
+// degradedReason explains why this host's grade is worse than current, or returns "". A missing daemon is a special case, because a group
+// may deliberately run only the VIP process. If that is the only cause, it is reported only if some live member has the grade current, and
+// so must have a daemon.
 func (m *machine) degradedReason() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
@@ -192,8 +195,9 @@ func (m *machine) level(vip *vipState) int {
 // levelOf returns a member's health level for the VIP that the entry e describes.
 func (m *machine) levelOf(peer *member, e *entry) int {
 	sendsGrade := peer.lastMessage.HasGrade // false for an older release
-	// An older release signals that it is down by publishing the lowest priority. A current release does the same for a single impeded
-	// VIP, because its grade applies to the whole host.
+	// The lowest priority means "down for this VIP" in two cases. An older release has no other way to say that it is down. A newer release
+	// sends a grade, but only one for the whole host, so it marks a single impeded VIP with the lowest priority, and sets the flag Impeded. In
+	// any other message, the lowest priority says nothing about health.
 	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
 	if signalsByPriority && e.Priority == election.MinPriority {
 		return grade.Down.Level()
@@ -209,8 +213,8 @@ func (m *machine) levelOf(peer *member, e *entry) int {
 	return min(m.grade.Grade.Level(), grade.Stale.Level())
 }
 
-// lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
-// understand, and keeps them from handing the VIP to this host.
+// lowersPriority reports whether this host publishes the lowest priority for the VIP. It always does so for an impeded VIP. Otherwise, it
+// does so only to keep a member with an older release from handing the VIP to this host, because such a member ignores the grade.
 func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	if vip.impeded {
 		return true
@@ -233,7 +237,8 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
-		// If this host is merely unwilling, it stays available to a member that is itself down.
+		// The member runs an older release. A host that is down always lowers its priority. A host that is merely unwilling does not if the
+		// member is down, because it then still serves better than the member.
 		memberIsDown := e.Priority == election.MinPriority
 		leavesToMember := unwillingBackup && !memberIsDown
 		if isDown || leavesToMember {
@@ -243,8 +248,8 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	return false
 }
 
-// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the
-// offer only because it has not yet received this host's lowered priority.
+// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the offer
+// only because it has not yet received this host's lowered priority. offer is the owner's published entry for the VIP.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
 	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Its proxy is ready, and its link is up.

@@ -34,7 +34,7 @@ const (
 type Config struct {
 	// Client returns nil while there is no connection to the cluster.
 	Client func() kubernetes.Interface
-	Lease  snapshot.Key
+	Lease  snapshot.Key // the Lease through which the hosts elect the leader
 	// Identity is this host's name on the Lease.
 	Identity string
 	// Changed is called when Refusals has a new result. It must not block.
@@ -42,8 +42,9 @@ type Config struct {
 	Logger  *slog.Logger
 	// HeadStart is how long other hosts wait for the leader to make a change before they make it themselves. The default is 2 s.
 	HeadStart time.Duration
-	// Linger delays removals. The leader marks a port after not needing it for this long. If no other host claims the port for the same
-	// time again, the leader removes it. The default is 5 minutes.
+	// Linger sets how slowly an unneeded port of a companion is removed. That takes two periods of this length. After the first, the leader
+	// marks the port as unused. During the second, any host that still needs the port clears the mark. If the mark is still there at the end,
+	// the leader removes the port. The default is 5 minutes.
 	Linger time.Duration
 }
 
@@ -60,9 +61,10 @@ type Reconciler struct {
 	entries              map[snapshot.Key]*entry // owned by Run
 }
 
-// entry is the state of the work on one Service.
+// entry is the state of the work on one Service. The embedded Demand says what this host wants. Its field Needed lists the Service's ports
+// that this host cannot reach without a companion.
 type entry struct {
-	Demand               // its field Needed lists the Service's ports that this host cannot reach without a companion
+	Demand
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
 	refusal    string            // why the last write was refused, for the user
@@ -86,7 +88,7 @@ func New(config Config) *Reconciler {
 	return r
 }
 
-// SetDemands replaces the list of Services and ports for which this host needs companions.
+// SetDemands replaces this host's demands. They have an entry for each Service that has a companion or needs one.
 func (r *Reconciler) SetDemands(demands Demands) {
 	r.demands.Store(&demands)
 	wakeup.Send(r.wake)
@@ -95,7 +97,8 @@ func (r *Reconciler) SetDemands(demands Demands) {
 // SetUpToDate says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
 func (r *Reconciler) SetUpToDate(upToDate bool) { r.setFlag(&r.upToDate, upToDate) }
 
-// setFlag sets isLeader or upToDate. A port may be removed only if both were true throughout its delay, so a change restarts the delays.
+// setFlag sets isLeader or upToDate. A port may be removed only if both flags were true during the whole wait for its removal
+// (Config.Linger). So a change of either flag restarts that wait.
 func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
 	changed := before != value
@@ -122,7 +125,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 	defer electing.Wait()
 	electing.Go(func() { election.Run(ctx) })
 	for ctx.Err() == nil {
-		var due <-chan time.Time
+		var due <-chan time.Time // stays nil, and so never fires, if no entry is scheduled
 		key, next := r.nextDueEntry()
 		if next != nil {
 			due = time.After(time.Until(next.due))
@@ -191,7 +194,8 @@ func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	}
 	e.retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retryDelay)
 	e.due = time.Now().Add(e.retryDelay)
-	// A refusal is an error that the administrator must fix, such as a missing permission. It is "" for others, such as a write conflict.
+	// explainRefusal returns a message for an error that the administrator must fix, such as a missing permission. It returns "" for other
+	// errors, such as a write conflict. Only a new refusal is logged as a warning.
 	refusal := explainRefusal(err)
 	if refusal == "" || refusal == e.refusal {
 		r.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)

@@ -31,13 +31,14 @@ const (
 // fromIngress adds the filter if CORS is enabled. Without cors-allow-origin, all origins are allowed.
 // If that annotation has only invalid entries, no origin is allowed, whereas ingress-nginx would allow all.
 func fromIngress(in *filter.Ingress) {
-	s := annotations.Get[settings](in.Values)
+	s := annotations.Get[settings](in.Values) // the values that the annotations of declareAnnotations have parsed
 	if !s.Enabled {
 		return
 	}
 	f := s.Filter
 	f.Origins = s.Origins.Entries
-	// Skipped is the warning about invalid entries, so an empty list without it means that the annotation is not set.
+	// The list of origins can be empty for two reasons: the annotation is not set, or all its entries were invalid. Only in the second case
+	// does Skipped hold a warning.
 	unset := len(f.Origins) == 0 && s.Origins.Skipped == ""
 	if unset || slices.Contains(f.Origins, "*") {
 		f.Origins = []string{"*"}
@@ -62,7 +63,8 @@ func parseOrigin(word string) (string, error) {
 	return origin, nil
 }
 
-// nameListParser returns the Parse function for a comma-separated list of methods or headers that must match pattern.
+// nameListParser returns the Parse function for a comma-separated list of methods or headers that must match pattern. field selects where
+// in the settings the value is stored.
 func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
 	return func(value string, into *settings) error {
 		value = strings.Join(strings.Fields(value), " ")
@@ -76,7 +78,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 }
 
 // declareAnnotations lists the CORS annotations. Doc, Values, Default and Example are documentation, and Risk is the level as in
-// ingress-nginx's annotations-risk-level. Family ties the annotations together: each Parse writes into the same copy of the defaults.
+// ingress-nginx's annotations-risk-level. Each Ingress gets its own copy of the default settings, and the Parse function of each annotation
+// writes into that copy.
 func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",
@@ -109,6 +112,7 @@ func declareAnnotations() []annotations.Annotation {
 		Values: annotations.NumberValues(0, math.MaxInt32), Default: strconv.Itoa(defaultMaxAge), Example: "600", Risk: annotations.Low,
 		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
 	}}
+	// These two rules apply to the cors-… annotations above. enable-cors is appended afterwards, because it always has an effect.
 	for i := range list {
 		list[i].DefaultIfInvalid = true // an invalid value means the default and a warning
 		list[i].NoEffectReason = annotations.NoEffectIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })

@@ -27,7 +27,8 @@ func PagesKind() filter.Kind {
 		Module:               "errorpages.pages",    // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
 		Policy:               filter.ReadsBlock("pages", readPages),
-		// The texts are pushed to the proxy once for all routes. Their name is a hash that reveals no secret, so it may be shown.
+		// The texts of the pages are pushed to the proxy once, and shared by all routes. They are stored under a name that is a hash. That name
+		// reveals no secret, so it may be shown to users.
 		Shared: []filter.Shared{{Prefix: textsPrefix, Prototype: Texts{}, ShowName: true}},
 	}
 }
@@ -45,7 +46,7 @@ func (Spec) Doc() string {
 // Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.
 type Pages struct {
 	filter.Origin // names the policy that the filter comes from
-	// Pages is the name under which the Texts are pushed to the proxy.
+	// Pages, despite its name, does not hold the pages. It is the name under which their Texts are pushed to the proxy: "pages-<hash>".
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 
@@ -67,6 +68,7 @@ type Page struct {
 	Text string `json:"text"`
 }
 
+// readPages validates the block, and adds the filter. b.Refuse records an error, which makes the policy invalid.
 func readPages(b *filter.Block, s *Spec) {
 	if !annotations.IsObjectName(s.ConfigMap) {
 		b.Refuse(".configMap", "%s is not the name of a ConfigMap; write it without a namespace", problem.Quote(s.ConfigMap))
@@ -114,7 +116,7 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	p.Pages = textsPrefix + filter.Hash(filter.Encode(texts))
 	p.Statuses = model.NewStatuses(statuses)
-	env.Share(p.Pages, func() any { return texts })
+	env.Share(p.Pages, func() any { return texts }) // has the texts pushed to the proxy under that name
 	return p, nil
 }
 
@@ -144,15 +146,16 @@ func statusesOf(key string) []int {
 	return nil
 }
 
-// Fit adds the pages' statuses to those that custom-http-errors or a snippet has set for the route.
-// If those annotations pass the backend's errors through, the pages do so too.
-// The statuses are stored in the route's Profile, which is its set of nginx proxy directives.
+// Fit makes nginx intercept the pages' statuses on a route. It adds them to the statuses that the annotation custom-http-errors or a
+// snippet has already stored in the route's Profile, which is its set of nginx settings.
 func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
-	// nginx replaces either all of these statuses in the responses of a backend, or none.
+	// One flag, InterceptErrors, decides for all statuses of a route whether nginx replaces the backend's error responses too, or only the
+	// gateway's own errors. So if the annotation disable-proxy-intercept-errors has turned the flag off for the statuses of
+	// custom-http-errors, it stays off for the pages.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))

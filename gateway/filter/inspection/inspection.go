@@ -27,8 +27,11 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter does nothing in the proxy, but its presence makes the route fail closed: a worker whose nginx.conf lacks the profile
-// of a route with filters responds with 503. So it is only kept on routes that must never be served uninspected.
+// Filter is only a marker that makes a route fail closed. It does nothing in the proxy.
+//
+// Enabling ModSecurity changes the route's profile, which needs a reload of nginx. Until then, the workers lack that profile. They serve a
+// route without filters with the default profile, and so without inspection. For a route with any filter, they respond with 503 instead. So
+// Resolve keeps this filter on exactly those routes that must never be served without inspection.
 type Filter struct {
 	Firewall model.Firewall `json:"-"`
 }
@@ -38,6 +41,7 @@ func (Filter) Kind() string { return "inspection" }
 // ReadsBody implements filter.BodyReader.
 func (Filter) ReadsBody() bool { return true }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("served without ModSecurity", "never", "")
 }
@@ -52,10 +56,11 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		return nil, nil
 	}
 	if missingParts := describeMissing(requested, options); missingParts != "" {
-		setting := env.Claim.Object.Setting("enable-modsecurity") // the administrator may ask for it on any kind of route
+		// The problem always names this annotation as the setting, even if the administrator has turned ModSecurity on in another way.
+		setting := env.Claim.Object.Setting("enable-modsecurity")
 		reason := "the gateway's nginx lacks " + missingParts
 		message := reason + "; have the administrator install that and restart headgate; until then the paths "
-		if requested.Block || options.Required {
+		if requested.Block || options.Required { // Block means that ModSecurity rejects attacks, and does not only log them
 			cause := "SecRuleEngine On"
 			if options.Required {
 				cause = "modsecurity.required"
@@ -65,7 +70,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		}
 		env.Warn(setting, problem.PackageMissing, message+"are served without it")
 	}
-	if !options.HasModule {
+	if !options.HasModule { // The warning above has been given, and the route is served without inspection.
 		return nil, nil
 	}
 	requested.CoreRules = requested.CoreRules && options.HasCoreRules
@@ -95,8 +100,8 @@ func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
 		firewall.Block = firewall.Block || in.FirewallBlocks // the Ingress's class can turn blocking on, too
 		in.Add(Filter{firewall})
-		// Add the firewall to the fingerprint of the access rules, so that after an invalid edit, an older version of the Ingress
-		// without the firewall is not served instead.
+		// After an invalid edit, headgate serves the last good version of an Ingress only if its access rules have the same fingerprint. Add the
+		// firewall to that fingerprint, so that an older version without the firewall is not served.
 		in.AccessFingerprint += fmt.Sprint("firewall", firewall.CoreRules)
 	}
 }

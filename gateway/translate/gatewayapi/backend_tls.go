@@ -16,8 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects, and a routeContext adds the route and the
-// Gateway that are being translated. A fault is an error in one field. It is reported both as a status condition and as a problem.
+// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects. A routeContext is a lookup that also knows
+// the route and the Gateway that are being translated. A fault is an error in one field, and is reported both as a status condition and as
+// a problem.
 
 // The limits that the BackendTLSPolicy CRD sets.
 const (
@@ -37,8 +38,8 @@ type parsedTLSPolicy struct {
 	acceptedFault *fault
 	// resolvedRefsFault makes the condition ResolvedRefs false. It describes a CA bundle that cannot be used.
 	resolvedRefsFault *fault
-	tls               *model.BackendTLS
-	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // keyed by the client certificate's Secret
+	tls               *model.BackendTLS                         // the settings without a client certificate
+	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // a cache, keyed by the client certificate's Secret
 }
 
 // tlsWithClientCertificate holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if
@@ -52,10 +53,11 @@ type tlsWithClientCertificate struct {
 // A non-empty whyInvalid says why the policy cannot be enforced. The backend must then get no requests.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, whyInvalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
-	// The search also follows ExternalName Services that point to other Services.
+	// If the Service is an ExternalName that points to another Service (an alias), this also finds the policy of that other Service.
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
-		// A policy in another namespace is not supported. Its author expects TLS, so fail instead of sending plain text.
+		// A policy may target this Service from another namespace, which is not supported. Its author expects TLS, so fail instead of sending
+		// plain text.
 		if crossNamespace := ctx.crossNamespacePolicy(service, port.Name); crossNamespace != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", crossNamespace.Key)
 		}
@@ -65,7 +67,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	if parsed.acceptedFault != nil {
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
-	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
+	// The Gateway may name a Secret with a client certificate for its backends. secretKey is empty if the Gateway names none.
 	secretKey, whyInvalid := ctx.clientCertificate(ctx.gateway)
 	if whyInvalid != "" {
 		return nil, whyInvalid
@@ -128,7 +130,7 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, anyFieldPrefix); why != "" {
 		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
-	if p.Unreadable {
+	if p.Unreadable { // The policy's manifest could not be parsed.
 		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid,
 			"the manifest cannot be read; correct it; until then the backends get no requests")
 	}
@@ -167,7 +169,7 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
 	}
 	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: usesSystemCAs}
-	if len(validation.SubjectAltNames) == 0 {
+	if len(validation.SubjectAltNames) == 0 { // Without subjectAltNames, the backend's certificate must be valid for the hostname.
 		tls.DNSNames = []string{name}
 	}
 	for i, san := range validation.SubjectAltNames {
@@ -205,7 +207,8 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 			targetFaults = append(targetFaults, withOriginalFieldNames(p, f))
 		}
 	}
-	// If no target is usable, the policy has no effect at all. The first target's fault then replaces any fault in its settings.
+	// If no target is usable, the policy has no effect at all, so a fault in its settings does not matter. The condition Accepted then shows
+	// the first target's fault instead.
 	notAccepted := parsed.acceptedFault
 	if noTargetIsUsable := len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs); noTargetIsUsable {
 		notAccepted = targetFaults[0]

@@ -16,8 +16,8 @@ import (
 // an HTTPS listener for *.shop.test without certificateRefs can get a certificate for the hostname of each route, such as a.shop.test.
 //
 // In these functions, l.spec is the listener as the user wrote it, and l.translated is the result. The claim c is the translation of the
-// listener's Gateway or ListenerSet, and collects its problems. A lookup reads other objects. Its method dependOn has the Gateway
-// translated again when such an object changes.
+// listener's Gateway or ListenerSet, and collects its problems. objects looks up other objects. After a call of its method dependOn, the
+// Gateway is translated again whenever the named object changes.
 
 // useACME sets up automatic certificates for a listener that terminates TLS. It orders a certificate for the listener's host name,
 // or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
@@ -28,10 +28,10 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	if preference == claim.ACMERefused {
 		return false
 	}
-	acme := objects.index.acme
+	acme := objects.index.acme // the ACME settings of headgate.yaml
 	isRequested := preference == claim.ACMEWanted
 	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
-	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On
+	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On // acme.On: headgate.yaml has turned ACME on
 	if !isRequested && !ordersByDefault {
 		// The listener orders nothing, but it may have done so earlier, for example before its annotation was removed. Let it keep
 		// those certificates, so that the change does not break TLS at once.
@@ -39,14 +39,17 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 
-	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
+	// If the annotation asks for ACME, every name gets a certificate. Without the annotation, a name gets one only if headgate.yaml lists its
+	// namespace or its domain. The names of the routes are not known yet, so OrdersOnlyListedNames tells a later stage to check that.
 	if l.servesManyNames() {
 		l.translated.HasCertificatePerRoute = true
 		l.translated.OrdersOnlyListedNames = !isRequested
 	}
+	// Order a certificate for the listener's own name. AppliesByDefault makes the same check for this name.
 	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
+		// A listener with a certificate for each route works without one for its own name, so it needs no warning.
 		if whyNotOrdered != "" && !l.translated.HasCertificatePerRoute {
 			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, whyNotOrdered))
 		}
@@ -82,7 +85,8 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	l.dependOn(queryACMENames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
 	secrets := l.index.latestSnapshot.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
-	// Secrets are sorted by namespace, so jump to the first Secret of that namespace. Its Secrets are named after their hosts.
+	// Secrets are sorted by namespace and name, so the key with an empty name finds the first Secret in IssuedNamespace. Each Secret there is
+	// named after its host. For example, "a.shop.test" matches the host "*.shop.test".
 	first, _ := slices.BinarySearchFunc(secrets, claim.IssuedKey(""), compare)
 	for _, secret := range secrets[first:] {
 		if secret.Namespace != claim.IssuedNamespace {
@@ -98,7 +102,7 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 // addStoredCertificates gives the listener the stored certificates for its own host name.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
-		objects.dependOn(queryLoadedSecret, key)
+		objects.dependOn(queryLoadedSecret, key) // Depend on the Secret without asking the cluster for it.
 		if find(objects.index.latestSnapshot.Secrets, key) != nil {
 			l.translated.StoredCertificates = append(l.translated.StoredCertificates, key)
 		}
@@ -113,11 +117,12 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, message) // makes the condition ResolvedRefs false
 	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
 	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, message))
-	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
+	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType // a TLS listener serves nothing while it waits
 }
 
-// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for
-// ACME, or if it serves many names and only has the certificates that were stored earlier.
+// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for ACME.
+// It also happens if the listener serves many names, has no Secret, and orders nothing, so that it has only the certificates that were
+// stored earlier.
 func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true

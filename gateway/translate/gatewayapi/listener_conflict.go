@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A listener's spec is the listener as the user wrote it. Its field translated is headgate's form of it, and is nil if the listener is
+// In this file, l.spec is a listener as the user wrote it. l.translated is headgate's form of the listener, and is nil if the listener is
 // disabled. A parent is an object that has listeners: a Gateway or one of its ListenerSets.
 
 // listenerKey is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
@@ -52,10 +52,12 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 // resolveListenerConflicts disables conflicting listeners. The Gateway wins over its ListenerSets, and an older set wins over a newer one.
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) resolveListenerConflicts() {
-	const earlier = "the Gateway or an older ListenerSet"
-	// These maps hold the listeners accepted so far. The members are the Gateway and its ListenerSets, in order of precedence.
+	const earlier = "the Gateway or an older ListenerSet" // describes the other listener in the message
+	// These maps hold the listeners that have been accepted so far. ports finds protocol conflicts, and needs only one listener for each port,
+	// because the accepted listeners of a port have compatible protocols. hosts finds conflicts over a host name on a port.
 	ports := map[listenerKey]*listener{}
 	hosts := map[listenerKey]*listener{}
+	// The members are the Gateway and its ListenerSets, in order of precedence.
 	for _, p := range g.members {
 		// First drop the listeners that conflict with an earlier object, and then those that conflict within this object.
 		p.dropConflicted(func(l *listener) *fault {
@@ -80,8 +82,8 @@ func (g *gateway) resolveListenerConflicts() {
 	}
 }
 
-// dropConflicted disables each conflicting listener by removing its translation. It takes two passes,
-// so that both sides of a conflict are found before either is disabled.
+// dropConflicted disables each listener for which conflict returns a fault. It first finds all conflicts, and only then disables the
+// listeners. Otherwise the second of two conflicting listeners would survive, because a disabled listener conflicts with nothing.
 func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	for _, l := range p.listeners {
 		if l.translated != nil {

@@ -42,8 +42,8 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// The result, which the interface claim.Reader requires, says whether headgate may have gained or lost responsibility for unchanged
-// objects. It is always false here, because that responsibility depends only on the claim itself.
+// The interface claim.Reader requires the result, which says whether Owns may give a different answer for an object whose claim has not
+// changed. That cannot happen here, because Owns looks only at the claim. So the result is always false.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {
@@ -79,8 +79,11 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	r.onClaimChanged(key, c)
 }
 
-// orphanWarning returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
-// (Origin is set), because an object in a cluster may be meant for another controller. f describes the missing reference.
+// orphanWarning returns the claim for an orphan, which is an object whose GatewayClass or parent is missing. The claim serves nothing, and
+// only carries a warning. f describes the missing reference, or is nil if there is none.
+//
+// Only an object from a manifest file, which has an Origin, gets the warning. For an object in a cluster the result is nil, because that
+// object may be meant for another controller.
 func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	if meta.Origin == "" || f == nil {
 		return nil
@@ -91,8 +94,8 @@ func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	return c
 }
 
-// Owns reports whether headgate is responsible for a claim's object. For an orphan, it returns false and the warning.
-// The unused parameter is the claim of the version that was last served.
+// Owns reports whether headgate is responsible for a claim's object. That is true for every claim except that of an orphan (see
+// orphanWarning), for which Owns also returns the warning. The unused parameter is the claim of the version that was last served.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	if c.Object.(claimObject).orphan {
 		return false, c.Problems

@@ -28,7 +28,7 @@ type route struct {
 	kind      string
 	object    snapshot.Object
 	meta      *snapshot.Meta
-	common    *gatewayv1.CommonRouteSpec
+	common    *gatewayv1.CommonRouteSpec // the fields that all route kinds have: parentRefs and useDefaultGateways
 	hostnames []gatewayv1.Hostname
 	ruleCount int
 	// translatePaths is set for HTTPRoutes and GRPCRoutes.
@@ -72,6 +72,7 @@ func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
 	return nil
 }
 
+// routeIn finds a route in a sorted list of one kind. P is the pointer type *T, and the conversion P(o) gives access to its methods.
 func routeIn[T any, P objectPointer[T]](list []*T, key snapshot.Key) *route {
 	if o := find[T, P](list, key); o != nil {
 		return routeOf(P(o))
@@ -151,7 +152,7 @@ func (r *reader) reattach(key claim.Key) *route {
 	}
 	rt.lookup = routeLookup
 	rt.draft = r.readDraft(rt)
-	// A route that has never had a valid version (OnlyDraft) attaches to nothing.
+	// A route that has never had a valid version, but only a draft, attaches to nothing.
 	if !rt.meta.OnlyDraft() {
 		r.bindParents(rt)
 	}
@@ -168,7 +169,7 @@ func (r *reader) reattach(key claim.Key) *route {
 
 // translateRoute builds and publishes the claim of a route.
 func (r *reader) translateRoute(rt *route) {
-	currentVersion := rt
+	currentVersion := rt // take the rules from the route itself, and not from an earlier version
 	c, paths := rt.buildClaim(currentVersion)
 	// If this version is invalid, the last valid rules may be served instead. c.Newest then describes the invalid version.
 	c = r.chooseRules(rt, c, paths)
@@ -178,13 +179,14 @@ func (r *reader) translateRoute(rt *route) {
 	r.publish(rt.key(), c)
 }
 
-// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version.
-// It also returns the translated paths for one of the route's Gateways.
+// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version. It also
+// returns the translated paths for one of the route's Gateways, so that the caller can validate their regular expressions.
 func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
 	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
 	c.Policies = annotatedPolicies(r.key(), version.object)
-	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
+	// A policy that only the draft references must protect the route too. For other routes, the translated draft takes care of that. But the
+	// draft of a TLS, TCP or UDP route is never translated, so add its policies here.
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
@@ -194,12 +196,13 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 		_, replacements := r.foreignOnRules(version)
 		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleNamesAndIndexes()), replacements, c.Policies)
 	}
-	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status.
-	// Record whether all parents of the route are served in that way.
+	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status. c.Shadow is true if
+	// all Gateways of the route are served in that way.
 	c.Shadow = r.onlyShadowed()
 	if warning := orphanWarning(r.kind, r.meta, r.missingParent); warning != nil {
 		c.Problems = warning.Problems
 	}
+	// Translate the route for each Gateway in turn. Each call gets the translation for the previous Gateway, and reuses it if it can.
 	var previous *translation
 	for _, bindings := range r.bindingsByGateway() {
 		previous = r.translateForGateway(bindings, version, c, previous)
@@ -231,8 +234,9 @@ type translation struct {
 	paths []claim.Path
 }
 
-// isReusableFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
-// and its namespace can change the result.
+// isReusableFor reports whether the translation can be reused for another Gateway. Only two things about a Gateway can change the result:
+// its namespace, and the client certificate that it presents to backends. So two Gateways can share a translation if neither has such a
+// certificate, and if their namespaces are equal or do not matter.
 func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	if t.dependsOnGatewayNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
@@ -246,7 +250,8 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 // translateRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
 func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
-	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
+	// Find the "foreign" access control, which was written for other gateway products, and normally makes the route fail closed. Two
+	// annotations can prevent that: one says to ignore it, and the other lists the foreign policies that the user has replaced.
 	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(metadataIncludingDraft(r.object).Annotations)
 	ctx.replaces = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
@@ -256,8 +261,9 @@ func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *cla
 	return &translation{routeContext: ctx, paths: version.translatePaths(ctx)}
 }
 
-// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names.
-// All hosts of a route together may have maxRoutePaths paths. A parent that would exceed that limit is rejected as a whole.
+// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names. All hosts of a
+// route together may have maxRoutePaths paths, including the hosts that c already has from other Gateways. A parent that would exceed that
+// limit is rejected as a whole.
 func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int) []attachment {
 	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
@@ -269,7 +275,8 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 	}
 	for _, b := range bindings {
-		// Start with all listeners that accept the route, or with the error that says why none does.
+		// b.matched has the listeners that accept the route, and b.attached those that really serve it. They are the same unless the limit is
+		// exceeded.
 		b.attached = b.matched
 		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
@@ -291,7 +298,7 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, previous *translation) *translation {
 	gateway := bindings[0].gateway
 	rules := previous
-	if rules == nil || r.isStreamRoute() {
+	if rules == nil || r.isStreamRoute() { // A stream route has no paths to reuse, and needs a context for this Gateway.
 		rules = r.translateRules(version, gateway, c)
 	}
 	// rules may still belong to another Gateway. That is fine for counting, because the number of paths is the same for all Gateways.

@@ -7,8 +7,8 @@ package gatewayapi
 //   - ResolvedRefs is false if the route references something that is missing, such as a Service or a policy.
 //   - PartiallyInvalid is added if the route is accepted, but some of its rules are invalid.
 //
-// A fault holds the reason and the message for one condition, and nil means that all is well. The binding has the faults that this
-// package has found. More come from the later stages of the build, in gateway/compose.
+// A fault holds the reason and the message for one condition, and nil means that all is well. Faults come from two places. Those that this
+// package finds are stored in the binding. Those that the "later stages" of the build (gateway/compose) find arrive as problems.
 
 import (
 	"cmp"
@@ -40,7 +40,7 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 	unresolved := map[claim.Key][]*fault{} // for the condition ResolvedRefs
 	for i := range problems {
 		p := &problems[i]
-		isRoute := c.routes[p.Object.Kind] != nil
+		isRoute := c.routes[p.Object.Kind] != nil // c.routes has a list of statuses for each kind of route, and for no other kind
 		if p.Warning || !isRoute {
 			continue
 		}
@@ -52,7 +52,7 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
 		}
 	}
-	// Compare the new errors with the old errors, for every route that appears in either.
+	// c.rejected and c.unresolved still hold the previous errors. Visit every route in the old or the new maps, and compare its errors.
 	for _, keys := range []map[claim.Key][]*fault{rejected, c.rejected, unresolved, c.unresolved} {
 		for key := range keys {
 			if !reflect.DeepEqual(rejected[key], c.rejected[key]) || !reflect.DeepEqual(unresolved[key], c.unresolved[key]) {
@@ -74,7 +74,7 @@ func (r *reader) updateRouteStatuses() {
 	attachedDelta := map[model.ListenerID]int32{}
 	for key := range cache.staleRoutes {
 		statusesOfKind := cache.routes[key.Kind]
-		// Count the route out of the listeners that it was attached to, and then into its current listeners.
+		// Subtract the route from the counts of its previous listeners, and then add it to the counts of its current listeners.
 		if old := find(statusesOfKind.list, key.Key); old != nil {
 			for _, id := range old.AttachedListeners {
 				attachedDelta[id]--
@@ -82,7 +82,7 @@ func (r *reader) updateRouteStatuses() {
 		}
 		var status *Status[gatewayv1.RouteStatus]
 		if rt := r.routes[key]; rt != nil {
-			firstPolicyFault := cmp.Or(cache.unresolved[key]...)
+			firstPolicyFault := cmp.Or(cache.unresolved[key]...) // nil if the list is empty
 			status = rt.status(cache.rejected[key], firstPolicyFault)
 			for _, id := range status.AttachedListeners {
 				attachedDelta[id]++
@@ -104,15 +104,16 @@ func (r *reader) updateRouteStatuses() {
 	}
 }
 
-// status builds the status of a route, with one entry for each parent. The arguments are the errors from later stages.
+// status builds the status of a route, with one entry for each parent. Both arguments come from later stages: laterFaults say what was
+// rejected there, and policyFault describes a policy that cannot be used, or is nil.
 func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: r.meta}
 	for i := range r.bindings {
 		b := &r.bindings[i]
 		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
 		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
-		// r.fallback is set if an edit has made the route invalid, and its last valid version is served instead.
-		// Report that, unless the parent or a later stage rejects the whole route anyway.
+		// r.fallback is set if an edit has made the route invalid, and its last good version is served instead. The conditions must then say so.
+		// The exception is if not even that version is served, because no listener takes it, or a later stage rejects all of it.
 		_, routeWideFault := invalidRules(laterFaults)
 		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
 			s.Fallback = r.fallback.served
@@ -153,9 +154,10 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	if routeWideFault != nil {
 		return routeWideFault, nil
 	}
-	if len(invalid) >= r.ruleCount {
+	if len(invalid) >= r.ruleCount { // Every rule is invalid.
 		return faults[0], nil
 	}
+	// Gateway API prescribes that the message begins with "Dropped Rule".
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
@@ -163,7 +165,7 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 // rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records.
 func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
 	first := r.fallback.faults[0]
-	servedMeta := r.fallback.served.Metadata()
+	servedMeta := r.fallback.served.Metadata() // so that the Accepted condition has the generation of the served version
 	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, first)
 	if routeFault, _ := r.classifyRuleFaults(r.fallback.faults); routeFault != nil {
 		// No rule of the new version is valid. The specification forbids PartiallyInvalid then, so Accepted carries the message.
@@ -173,8 +175,8 @@ func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *f
 	return accepted, newFault("", first.reason, message)
 }
 
-// invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]".
-// If a fault is in no rule, as in "spec.hostnames", it returns that fault instead.
+// invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]". If any fault is outside
+// the rules, as in "spec.hostnames", it returns only that fault, as routeWideFault.
 func invalidRules(faults []*fault) (invalid map[int]struct{}, routeWideFault *fault) {
 	invalid = map[int]struct{}{}
 	for _, f := range faults {

@@ -69,20 +69,22 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	return p.Claim
 }
 
-// parseWithDraft parses an Ingress and its draft. While a manifest has a mistake, the last good version is served, and the draft is
-// the readable part of the new version. The draft is only used to find paths that must fail closed.
+// parseWithDraft parses an Ingress that may have a draft. An Ingress has a draft while its manifest file has a mistake: src is then the
+// last good version, which is served, and src.Draft is the readable part of the edited version. The draft's claim goes into the field
+// Newest of the result. It is never served, and is only used to find paths that must fail closed, such as a path to which the edit adds a
+// login.
 func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	draft, has := src.Draft.(*snapshot.Ingress)
 	if !has {
 		return r.parse(src)
 	}
-	// If there has never been a good version (OnlyDraft), the claim stays empty and invalid.
+	// If the manifest has never been valid (OnlyDraft), there is nothing to serve, and the result is an empty claim that is marked invalid.
 	c := r.newParser(src).Claim
 	c.InvalidReason = "its manifest has a mistake"
 	if !src.OnlyDraft() {
 		c = r.parse(src)
 	}
-	if !hasClass(draft) { // the mistake may have removed the class, so copy it from the served version
+	if !hasClass(draft) { // The mistake may have removed the class, so give a copy of the draft the class of the served version.
 		draft = new(*draft)
 		draft.Spec.IngressClassName = src.Spec.IngressClassName
 		draft.Annotations = maps.Collect(maps.All(draft.Annotations)) // Unlike maps.Clone, this copy is never nil.
@@ -96,8 +98,8 @@ func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Proble
 
 // readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	// src differs from the original Ingress only for a canary. Do not apply the configured defaults to it, because it inherits them
-	// through its main Ingress.
+	// If in.src is not the original Ingress, it is the reduced copy that prepareCanary makes of a canary. A canary gets the configured
+	// defaults through its main Ingress, so read its annotations without defaults.
 	if in.src != ingressOf(in.Claim) {
 		reader = reader.WithDefaults(annotations.Defaults{})
 	}
@@ -115,7 +117,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			if name == useRegex || name == rewriteTarget {
 				in.hasInvalidRegexAnnotation = true
 			}
-		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
+		// These kinds are only warnings: the name is unknown, the annotation has no effect, or a bad value was replaced by the default.
+		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted:
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))
 			}
@@ -124,7 +127,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	in.checkBackendTLSSecret()
 	in.IPAllowList = reader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.IPAllowList != nil && ranges != nil {
-		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil // the allow-list annotation, under its new and its old name
+		// Allow and Whitelist hold the allow-list annotation under its new and its old name. Without either, only a deny-list is set.
+		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
 	in.AccessFingerprint = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }

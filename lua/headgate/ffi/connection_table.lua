@@ -1,14 +1,15 @@
 --- Reads an nginx worker's connection table, so that overload protection knows which Services and clients use the connections.
 --
--- The table is a C array with one "slot" per connection. This module attributes a slot to a Service as follows:
---   1. Overload protection gives each Service an account number, such as 7.
+-- The table is a C array with one "slot" per connection. This module finds the Service that uses a slot as follows:
+--   1. Overload protection gives each Service a number, such as 7. That number is called the Service's "account".
 --   2. When it admits a request to that Service, it sets log.account = -7 in the log structure of the client's connection.
 --      The number is negated because the field is really a timestamp of nginx, in which a negative value is harmless.
 --   3. nginx shares that log structure with each backend connection that it opens for the request.
 --   4. census() scans the table, and counts every connection whose log holds -7 towards account 7.
 -- Nothing has to be cleaned up when the request ends. See docs/design/overload.md.
 --
--- reclaim.lua, which closes connections, runs a copy of this function in a separate Lua state. So it can use neither upvalues nor ngx.
+-- This module returns a constructor. reclaim.lua, which closes connections, runs a copy of the constructor in a separate Lua
+-- state. So the constructor can use neither upvalues nor ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
 --   connection_bytes  the size of one slot
 --   tail_offset       the offset in bytes of a connection's later fields (headgate_connection_tail). We declare
@@ -22,6 +23,7 @@ return function(shape, trusted_cidrs)
     local ffi = require "ffi"
     local C, band, cast = ffi.C, bit.band, ffi.cast
 
+    -- The headgate_* types are our declarations of nginx's C structs, such as headgate_request for ngx_http_request_t.
     local CONNECTION = ffi.typeof("headgate_connection *")
     local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
     local REQUEST = ffi.typeof("headgate_request *")
@@ -31,19 +33,20 @@ return function(shape, trusted_cidrs)
     local QUEUE_OFFSET = ffi.offsetof("headgate_connection_tail", "queue")
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
-    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous one.
+    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous
+    -- one. Only the position of `reusable` is measured, and the other masks follow from it.
     local REUSABLE = shape.reusable_flag -- an idle keep-alive client
     local IDLE = REUSABLE / 2 -- on a backend connection: it waits in the keep-alive pool
     local SHARED = REUSABLE * 4 -- the connection has no socket of its own, as with HTTP/3
-    -- A client that has received no more than this is still waiting for its response.
+    -- A client that has received no more than this interim response is still waiting for its real response.
     local CONTINUE_RESPONSE_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
 
     -- The cycle is the structure with nginx's global state, including the connection table.
     local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
     local slot_count = tonumber(cycle.connection_n)
-    local limit = shape.capacity
-    -- A connection is slow if its request has not fully arrived and it uses no backend, as in a Slowloris attack.
-    -- If a client IP has more slow connections than this, an overloaded worker closes that client's connections first.
+    local limit = shape.capacity -- lower than slot_count if the file descriptors would run out before the table is full
+    -- A connection is "slow" if its request has not fully arrived and it has no backend connection yet, as in a Slowloris attack. If a
+    -- client IP has more slow connections than this, an overloaded worker closes that client's connections first.
     local max_slow_per_client = limit / 16
 
     local _M = { limit = limit, slots = slot_count }
@@ -61,7 +64,7 @@ return function(shape, trusted_cidrs)
     end
 
     --- @treturn number how many idle clients there are
-    -- @return the connection that has been idle for longest; it is valid only if there is one
+    -- @return the connection that has been idle for longest; it is invalid if there are no idle clients
     function _M.idle_clients()
         -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
         local link = cast(BYTES, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
@@ -96,6 +99,7 @@ return function(shape, trusted_cidrs)
             return false
         end
         -- Compare the remaining high bits of the next byte. For a /20, these are the first 4 bits of the third byte.
+        -- For a /24, the shift discards all 8 bits. For a /32, there is no next byte, and 0 takes its place.
         local difference = bit.bxor(address:byte(whole_bytes + 1) or 0, network:byte(whole_bytes + 1) or 0)
         return bit.rshift(difference, 8 - bits % 8) == 0
     end
@@ -116,15 +120,16 @@ return function(shape, trusted_cidrs)
     end
     _M.ip_of = ip_of
 
-    --- Each HTTP/3 stream takes a slot, and a client keeps about five control streams open even
-    -- while it is idle. nginx frees them when it closes that client to make room.
+    --- Report whether a connection is a stream of an idle HTTP/3 client. Each HTTP/3 stream takes a slot, and a client keeps about
+    -- five control streams open even while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- An nginx with QUIC has its pointer to the QUIC stream at the position that we declare as ssl[0], just before the TLS state.
-        -- The stream's parent is the client's QUIC connection.
+        -- Despite its name, c.ssl[0] is not the TLS state here: an nginx with QUIC keeps the pointer to the QUIC stream at that offset.
+        -- Make sure that the connection really is a stream, which has the type SOCK_STREAM and points back to its connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
         end
+        -- The stream's parent is the client's QUIC connection.
         local client = cast(CONNECTION_TAIL, cast(BYTES, stream.parent) + shape.tail_offset)
         return band(client.flags, REUSABLE) ~= 0
     end
@@ -133,9 +138,10 @@ return function(shape, trusted_cidrs)
     -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:
     --   "pooled"      to a backend, and kept for a later request
     --   "backend"     to a backend, and in use
-    --   "incomplete"  from a client without an admitted request: it is still in the TLS handshake or sending headers, for example
-    --   "receiving"   from a client with an admitted request whose body is still arriving. An HTTP/2 connection with an account always
-    --                 has this kind, because the state of its streams is not visible here.
+    --   "incomplete"  from a client whose request has not been admitted to a Service yet: for example, the client is still in the TLS
+    --                 handshake, or is sending headers
+    --   "receiving"   from a client whose request has been admitted, but whose body is still arriving. An HTTP/2 connection with an
+    --                 account always has this kind, because the state of its streams is not visible here.
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
@@ -147,7 +153,7 @@ return function(shape, trusted_cidrs)
         elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then -- an internal socket
             return nil
         elseif band(tail.flags, SHARED) ~= 0 then
-            -- This is HTTP/3, whose socket belongs to all of its clients.
+            -- The connection has no socket of its own, so it is HTTP/3, where all clients share the listener's UDP socket.
             return is_stream_of_idle_client(c) and "idle stream" or "client"
         elseif c.log.account >= 0 then -- account numbers are stored negated, so this connection has no account
             return "incomplete"
@@ -156,8 +162,8 @@ return function(shape, trusted_cidrs)
         if request == nil then
             return "receiving" -- HTTP/2: only the logs of the streams point to requests
         elseif request.write_event_handler == nil then
-            -- The account is left over from an earlier request on this keep-alive connection. nginx is still reading the headers
-            -- of the next request, and sets the handler only afterwards.
+            -- nginx sets that handler only after it has read a request's headers, so it is still reading them. The account is left over
+            -- from an earlier request on this keep-alive connection.
             return "incomplete"
         end
         -- A running read timer means that nginx is waiting for more of the request.
@@ -178,8 +184,8 @@ return function(shape, trusted_cidrs)
             account = { total = 0, waiting = 0, clients = {} } -- `waiting` counts connections without a response yet
             accounts[number] = account
         end
-        -- The log points to the client's connection, even if this slot holds a backend connection.
-        -- With HTTP/2, it points to the fake connection that nginx creates for the request's stream.
+        -- log.context.connection points to the client's connection, even if this slot holds a backend connection. With HTTP/2, it points to
+        -- the fake connection that nginx creates for the request's stream.
         local client = cast(CONNECTION, log.context.connection)
         local ip = ip_of(client)
         account.total = account.total + 1
@@ -189,8 +195,8 @@ return function(shape, trusted_cidrs)
         end
     end
 
-    --- Add the slow connections of one client IP to the census. If the client has too many, all of them are listed as excess and
-    -- none counts towards a Service. A trusted proxy may have any number, because it carries the requests of many clients.
+    --- Add the slow connections of one client IP to the census. If the client has too many, all of them go to census.excess, and none
+    -- counts towards a Service. A trusted proxy may have any number, because it carries the requests of many clients.
     local function add_slow_client(census, ip, slots)
         local has_too_many = #slots > max_slow_per_client and not _M.is_trusted(ip)
         if has_too_many then
@@ -201,7 +207,7 @@ return function(shape, trusted_cidrs)
                 table.insert(census.excess, slot)
             elseif kind_of(slot) == "incomplete" then
                 table.insert(census.incomplete, slot)
-            else
+            else -- the kind is "receiving", so the connection has an account
                 add_to_account(census.accounts, slot)
             end
         end
@@ -213,7 +219,7 @@ return function(shape, trusted_cidrs)
     --                 4 connections, all used for one client IP, of which 2 are still waiting for a response.
     --   slow_clients  the number of slow connections of each client IP that has too many
     --   excess        the slots of those connections
-    --   incomplete    the slots of other clients that have no admitted request
+    --   incomplete    the slots of the other slow connections whose request has not been admitted yet
     --   pooled        the slots of idle connections to backends
     --   idle_streams  the number of slots that the streams of idle HTTP/3 clients take
     function _M.census()
@@ -222,7 +228,9 @@ return function(shape, trusted_cidrs)
             idle_streams = 0,
         }
         -- First pass: classify every slot, and set aside the connections whose request has not fully arrived.
-        local has_backend = {} -- the key is log.connection, the serial number of the client's connection
+        -- has_backend is the set of the clients that have a backend connection. A client is identified by log.connection, which is the
+        -- serial number of its connection. Its backend connections share its log, and so show the same number.
+        local has_backend = {}
         local unfinished_slots = {}
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
@@ -240,7 +248,8 @@ return function(shape, trusted_cidrs)
                 table.insert(unfinished_slots, slot)
             end
         end
-        -- Second pass: if such a connection already has a backend, it counts towards its Service. Group the others by client IP.
+        -- Second pass: a connection that was set aside is not slow if it already has a backend, and then counts towards its Service. Group
+        -- the others by client IP.
         local slow_slots_by_ip = {}
         for _, slot in ipairs(unfinished_slots) do
             local c = connection_at(slot)

@@ -4,6 +4,10 @@
 -- The module reads nginx's C structs through the FFI. It finds the connections in nginx's tree of timers, which is sorted by deadline:
 -- a connection that waits for a peer has a timer for its timeout, and so does an idle keepalive connection.
 --
+-- A "request key" is a request's memory address as a Lua number. Callers can keep a key across a yield, but the request behind it may be
+-- freed. So a caller first passes its keys to list_waiting(), which returns those that are still valid. request_at() then turns a valid key
+-- into the `request` that the other functions take.
+--
 -- Several functions return their result through a local variable, to avoid a tail call that LuaJIT cannot compile.
 local bit = require "bit"
 local ffi = require "ffi"
@@ -12,7 +16,9 @@ local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
-local fits = layout.fits -- tells for each group of C declarations, such as "upstream", whether it matches the running nginx
+-- For each group of C declarations, whether it matches the running nginx, and so may be used. This file needs three groups: `upstream` for
+-- requests to peers, `variable` for nginx variables, and `overload`, which is named after another feature, for the flags of a connection.
+local fits = layout.fits
 
 local _M = {}
 
@@ -47,7 +53,7 @@ local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- nginx packs the length and the flags of a variable's value into one integer.
 local VALUE_LENGTH_MASK, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
---- Convert a request key, which is the request's memory address as a Lua number, to a pointer. The key must come from list_waiting().
+--- Convert a request key to a pointer. The key must come from list_waiting(), without a yield in between.
 function _M.request_at(request_key)
     local request = cast(REQUEST, request_key)
     return request
@@ -58,7 +64,8 @@ local function connection_of(node)
     -- The tree node is embedded in an event as its field `timer`. Subtracting the field's offset gives the address of the event.
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
-    -- Other timers keep something else in event.data. A real connection points back to the event.
+    -- Not every timer belongs to a connection, so event.data may be something else, even a small number. First rule out such a number. Then
+    -- check that the supposed connection points back to the event, as a real one does.
     if cast(INTEGER, connection) < SMALLEST_POINTER then
         return nil
     end
@@ -68,8 +75,9 @@ local function connection_of(node)
     return connection
 end
 
--- The stack for the in-order walk of nginx's timer tree. The top entry is the current node, and the others are its unvisited
--- ancestors. It is a C array, because a Lua table would allocate an object per pointer. No red-black tree is 128 levels deep.
+-- The stack for the in-order walk of nginx's timer tree. stack[depth] is the current node, and the entries below it are its unvisited
+-- ancestors. The stack is a C array, because a Lua table would allocate an object for each pointer. 128 entries are enough for any
+-- red-black tree that fits into memory.
 local stack = ffi.new("headgate_timer_node *[128]")
 
 --- Walk the timers in the order of their deadlines. For each timer that belongs to a connection, call describe(connection, argument),
@@ -91,7 +99,8 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
             -- The left subtree is done, so visit the node above it, and continue with that node's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
-            -- Never stop between two timers with the same deadline. The next batch starts at that deadline, and would repeat the first.
+            -- Never stop between two timers with the same deadline. The next batch would start at that deadline, and visit the first timer
+            -- again.
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
@@ -105,7 +114,7 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
             stack[depth] = stack[depth].right
         elseif tonumber(stack[depth].key) < from_deadline then -- this node and its left subtree are too early
             stack[depth] = stack[depth].right
-        else
+        else -- descend into the left subtree first
             stack[depth + 1] = stack[depth].left
             depth = depth + 1
         end
@@ -121,6 +130,7 @@ end
 
 --- @treturn number|nil the key of the request that uses this connection to a peer; nil unless that key is in wanted_keys
 local function request_key_of(connection, wanted_keys)
+    -- connection.data is not necessarily a request. So nothing is read through the pointer unless its address is a wanted key.
     local request = connection.data
     local request_key = tonumber(cast(INTEGER, request))
     if not wanted_keys[request_key] or request.signature ~= REQUEST_SIGNATURE then
@@ -132,8 +142,8 @@ local function request_key_of(connection, wanted_keys)
     return request_key
 end
 
---- List the requests that are waiting for a peer. The caller knows the keys of the requests that it wants to inspect, but nginx may
--- have freed some of those requests. The keys in the result are safe to use, because an open connection still points to each of them.
+--- List those of the wanted requests that are waiting for a peer. The keys in the result are valid, because an open connection still points
+-- to each of these requests.
 -- @tparam table wanted_keys a set of request keys
 -- @tparam number|nil from_deadline the second result of the previous batch; nil for the first batch
 -- @tparam number|nil limit about how many timers to look at; nil for all
@@ -146,7 +156,8 @@ function _M.list_waiting(wanted_keys, from_deadline, limit)
     return collect_from_timers(request_key_of, wanted_keys, from_deadline, limit)
 end
 
--- Return the mask of a connection's flag "idle". layout has measured the flag "reusable", and "idle" is the next lower bit.
+-- Return the bit mask of a connection's flag "idle". Its position depends on the nginx build. layout.lua has measured the mask of the flag
+-- "reusable". "idle" is the next lower bit, so its mask is half as large.
 local function idle_flag_mask()
     return layout.table_shape.reusable_flag / 2
 end
@@ -174,12 +185,12 @@ local function describe_idle(connection, idle_flag)
     }
 end
 
---- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
+--- List the idle keepalive connections to peers that the caller may close. TLS connections are left out, because they are costly to reopen.
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
 -- @treturn number|nil from_deadline for the next batch; batches work as in list_waiting()
 function _M.list_idle(from_deadline, limit)
-    if not fits.overload then -- this group includes the flags of a connection
+    if not fits.overload then
         return {}
     end
     return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, limit)
@@ -193,7 +204,7 @@ function _M.remote_address(connection)
         and ffi.string(address, length[0]) or ""
 end
 
---- Both families of sockaddr have the port in their third and fourth byte.
+--- Return the port of a sockaddr. For both IPv4 and IPv6, it is in the third and fourth byte, with the high byte first.
 local function port_of(sockaddr)
     return sockaddr[2] * 256 + sockaddr[3]
 end
@@ -239,32 +250,32 @@ function _M.close_idle(connection)
     move_deadline(connection.read, C.ngx_current_msec)
 end
 
--- Return nginx's record of the current attempt ("try") to reach a peer, which is the last entry of the array request.states.
--- `first` points to the bytes of that array, and `size` is the size of one entry.
+-- Return nginx's record of the current attempt ("try") to reach a peer. request.states is a C array with one record for each try, and the
+-- current one is the last. `first` is the array's address, and `size` is the size of a record in bytes.
 local function current_try(request)
     local tries = request.states
     local current = cast(TRY, tries.first + (tries.count - 1) * tries.size)
     return current
 end
 
---- Has the peer sent the response headers?
+--- Report whether the peer has sent the response headers.
 function _M.has_response(request)
     return cast(INTEGER, current_try(request).header_time) >= 0 -- it is -1 until the headers arrive
 end
 
---- Has nginx seen the client close its connection, or reset its stream of HTTP/2 or HTTP/3?
+--- Report whether nginx has seen the client close its connection, or reset its HTTP/2 or HTTP/3 stream. `client` is the client's
+-- connection.
 function _M.client_has_left(client)
     if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
         return true
     end
-    -- The flags of the connection itself can be read only if fits.overload is true.
     if fits.overload and band(layout.connection_tail(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
         return true
     end
     return band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
 end
 
---- Report whether nginx is still reading a response although the client has left. WebSockets do not count, because nginx
+--- Report whether the client has left a request, so that nobody needs the rest of the response. WebSockets do not count, because nginx
 -- closes them by itself. Neither does a response that is being cached, because later clients can use it.
 function _M.is_abandoned(request)
     if not _M.client_has_left(request.connection) then
@@ -275,7 +286,7 @@ function _M.is_abandoned(request)
     return not is_being_cached and current_try(request).status ~= SWITCHING_PROTOCOLS
 end
 
---- Milliseconds since the first try began.
+--- Return the milliseconds since the first try began.
 function _M.age_ms(request)
     local age = tonumber(C.ngx_current_msec - request.upstream.peer.start_time)
     return age
@@ -291,7 +302,7 @@ end
 --- Read an nginx variable of the request.
 -- @treturn string|nil
 function _M.variable(request, name)
-    local hash = C.ngx_hash_key(name, #name)
+    local hash = C.ngx_hash_key(name, #name) -- nginx looks a variable up by its name and the hash of that name
     local value = C.ngx_http_get_variable(request, ffi.new("headgate_name", #name, name), hash)
     if value == nil or band(value.bits, VALUE_NOT_FOUND) ~= 0 then
         return nil
@@ -300,7 +311,7 @@ function _M.variable(request, name)
     return text
 end
 
---- When the read from the peer times out, in milliseconds of nginx's clock.
+--- Return when the read from the peer times out, in milliseconds of nginx's clock.
 function _M.read_deadline(request)
     local deadline = tonumber(request.upstream.peer.connection.read.timer.key)
     return deadline

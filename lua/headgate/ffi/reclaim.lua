@@ -7,8 +7,9 @@
 --   3. the connections of other clients that have not completed their TLS handshake or request headers
 --
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
--- @tparam string interface the shared C declarations
--- @tparam number exports the address of the headgate_reclaim struct that receives install() and schedule()
+-- @tparam string interface the C declarations that both Lua states share. The headgate_* types mostly mirror nginx's structs.
+-- @tparam number exports the address of a C struct through which the main Lua state calls this code. The end of this file stores the
+--   functions install() and schedule() in it, and its field `closed` counts the closed clients.
 -- @tparam function open_table the constructor from connection_table.lua, which classifies the worker's connections
 -- @tparam function open_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
 return function(interface, exports, open_table, open_reserve)
@@ -24,12 +25,12 @@ return function(interface, exports, open_table, open_reserve)
     ]])
     exports = cast("headgate_reclaim *", exports)
 
-    -- Each *_SHARE is a fraction of the worker's connection limit. Closing must start well below 15/16: from there on,
-    -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
+    -- Each *_SHARE is a fraction of the worker's connection limit. At 15/16 of the limit, nginx itself starts to close clients that have
+    -- sent nothing yet, even healthy ones that it has only just accepted. To prevent that, this code starts to close connections at 7/8.
     local START_SHARE = 7 / 8
-    -- In a worker with fewer than 512 connections, the gap between 7/8 and 15/16 is too small for a burst of new clients. During a flood
-    -- of slow connections, closing therefore starts BURST connections below nginx's threshold, but never below EARLIEST_SHARE.
-    -- For example, with a limit of 256, closing normally starts at 224 connections, and during a flood at 240 - 32 = 208.
+    -- During a flood of slow connections, there must be room for BURST new clients between our threshold and nginx's. With a limit below
+    -- 512, the gap between 7/8 and 15/16 is smaller than that. Such a worker lowers its threshold during a flood, but never below
+    -- EARLIEST_SHARE. For example, with a limit of 256, nginx starts at 240. We normally start at 224, and in a flood at 240 - 32 = 208.
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
@@ -38,16 +39,17 @@ return function(interface, exports, open_table, open_reserve)
     local MIN_IDLE_CLIENTS_SHARE = 1 / 32 -- this many idle keep-alive clients may always stay
     local MAX_CLOSED_AT_ONCE = 32
     local SCAN_LIFETIME_MS = 10000 -- after this time, the candidates are out of date
-    -- A connection of the kind "receiving" waits for a request body, or uses HTTP/2. An HTTP/2 connection looks the same after its
-    -- upload has finished, so an old scan could make us close a healthy client. For this kind, a scan is out of date sooner.
+    -- A scan gives each candidate a kind: "pooled" (group 2), "incomplete" (still in its handshake or headers), or "receiving" (still
+    -- sending a request body). A busy HTTP/2 connection keeps the kind "receiving" even after its upload has finished, so close() cannot
+    -- see that it has become healthy. To limit that risk, a scan expires sooner if its next candidate is of this kind.
     local RECEIVING_SCAN_LIFETIME_MS = 1000
-    local RESCAN_SHARE = 1 / 256 -- see should_scan()
-    local SAMPLE_SIZE = 128
-    local USUAL_HEADER_TIMEOUT_MS = 60000
+    local RESCAN_SHARE = 1 / 256 -- how many calls to wait after a scan has found nothing; see should_scan()
+    local SAMPLE_SIZE = 128 -- how many numbers smallest() samples
+    local USUAL_HEADER_TIMEOUT_MS = 60000 -- the assumed timeout of a connection that has no timer
     local SHUT_RDWR = 2
-    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. For example, with a limit
-    -- of 4096, we close more than 16 of its TLS connections within one period. For the rest of that period, we then close its
-    -- new connections before their handshake.
+    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So we count how many TLS
+    -- connections of each flooding client IP we close in a period of PERIOD_MS. Above this share, such as 4096 / 256 = 16 connections, we
+    -- close that IP's new connections before their handshake, until the period ends.
     local TLS_RECONNECTS_SHARE = 1 / 256
     local PERIOD_MS = 1000
 
@@ -66,24 +68,25 @@ return function(interface, exports, open_table, open_reserve)
     local calls_since_scan = 0
     local slow_count_by_ip = {} -- has only the client IPs that had too many slow connections at the last scan
     local closed_tls_by_ip = {} -- counts the TLS connections that were closed in this period
-    local period_end = 0
+    local period_end = 0 -- when the current period ends, on nginx's clock; 0 until the first period starts
 
     local function has_timer(event)
         return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
     end
 
-    --- Milliseconds until nginx would give up on a connection; an estimate for HTTP/2.
+    --- Return the milliseconds from the last scan until nginx would time out a connection. For a connection without a read timer, as with
+    -- HTTP/2, the result is an estimate.
     local function time_left(slot)
         local c, tail = connections.at(slot) -- nginx's connection is declared as two structs, and `tail` has its later fields
         local deadline = tail.start_time + USUAL_HEADER_TIMEOUT_MS
         if has_timer(c.read) then
-            deadline = c.read.timer.key
+            deadline = c.read.timer.key -- the key of an nginx timer is the time at which it fires
         end
         return tonumber(deadline) - scanned_at
     end
 
-    --- Return about `count` of the smallest numbers, in order. Sorting all of them would stall
-    -- the worker for several milliseconds, so a sample decides which ones are small enough.
+    --- Return the `count` smallest numbers, in order. The result may have somewhat more or fewer than `count`. Sorting all numbers would
+    -- stall the worker for several milliseconds, so only a sample is sorted to find a cutoff, and then only the numbers up to that cutoff.
     local function smallest(numbers, count)
         local step = math.max(1, math.floor(#numbers / SAMPLE_SIZE))
         local sample = {}
@@ -121,6 +124,7 @@ return function(interface, exports, open_table, open_reserve)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
             local _, tail = connections.at(slot)
+            -- close() uses kind, serial_number and requests to detect that the connection has changed since the scan.
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
                 serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
@@ -128,8 +132,8 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    -- Scan the table and rebuild the candidates. The census lists the slots of the three groups, as `excess`, `pooled` and `incomplete`.
-    -- The last two groups are used only if the first one yields no candidate.
+    -- Scan the table and rebuild the candidates. census() lists the slots of the three groups from the top of this file: `excess` is
+    -- group 1, `pooled` is group 2, and `incomplete` is group 3. Groups 2 and 3 are used only if group 1 yields no candidate.
     local function scan()
         local census = connections.census()
         local spared = math.ceil(connections.limit * SPARED_SHARE)
@@ -140,7 +144,7 @@ return function(interface, exports, open_table, open_reserve)
         slow_count_by_ip = census.slow_clients
         flooded = #census.excess > FLOOD_SIZE
         if not flooded and connections.busy() <= normal_threshold then
-            return
+            return -- without a flood, only normal_threshold applies, and the worker has not passed it
         end
         add_candidates(census.excess, spared)
         if #candidates == 0 then
@@ -197,7 +201,7 @@ return function(interface, exports, open_table, open_reserve)
         if tail.number ~= candidate.serial_number then
             return false -- the slot now holds another connection
         end
-        if candidate.kind == "pooled" then
+        if candidate.kind == "pooled" then -- an idle connection to a backend
             time_out(c) -- at once, so that no request can take it from the pool any more
         else
             -- nginx sees this as a client that has left, and cleans up in its usual way.
@@ -207,9 +211,11 @@ return function(interface, exports, open_table, open_reserve)
         return true
     end
 
-    --- nginx closes idle clients only when its table is nearly full. If the file descriptors would
-    -- run out before that, close them here. Idle clients may take half of the remaining capacity,
-    -- because each needs a second descriptor for its next request.
+    --- Close idle keep-alive clients, oldest first. nginx does that itself only when its table is nearly full, which is too late for a
+    -- worker that has fewer file descriptors than slots.
+    --
+    -- When an idle client sends its next request, it needs a second descriptor for the backend. So idle clients may take only half of what
+    -- the busy connections leave. For example, with a limit of 1000 and 600 busy connections, 200 idle clients may stay.
     local function close_idle_clients()
         for _ = 1, MAX_CLOSED_AT_ONCE do
             local count, oldest = connections.idle_clients()
@@ -218,8 +224,9 @@ return function(interface, exports, open_table, open_reserve)
                 return
             end
             time_out(oldest)
-            -- After its GOAWAY frame, an HTTP/2 connection stays open (lingering close), and becomes the newest idle client. A second
-            -- timeout closes it. Otherwise this loop would free nothing, and go on until it hits a client that has only just connected.
+            -- The first timeout does not close an HTTP/2 connection. nginx only sends GOAWAY, and lists the connection again as the newest
+            -- idle client (lingering close). A second timeout closes it. Without that, the count would not fall, and this loop would work
+            -- through all idle clients until it closes one that has only just connected.
             local is_lingering = oldest.fd ~= -1 and connections.idle_clients() == count
             if is_lingering then
                 time_out(oldest)
@@ -251,7 +258,7 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Close candidates until the number of busy connections is back at the threshold. Scan for new candidates when necessary.
     local function make_room()
-        if connections.limit < connections.slots then
+        if connections.limit < connections.slots then -- the file descriptors would run out before the table is full
             close_idle_clients()
         end
         -- Compare with the lower of the two thresholds, because only a scan can tell whether there is a flood.
@@ -283,7 +290,8 @@ return function(interface, exports, open_table, open_reserve)
     -- Replaces nginx's accept handler on the listening sockets.
     local function on_accept(event)
         safely(make_room)
-        -- limit_reconnects() needs the accepted connection, but nginx does not return it. So note the free one that nginx will use next.
+        -- limit_reconnects() needs the connection that is about to be accepted, but ngx_event_accept does not return it. So look up
+        -- beforehand which free slot nginx will use. Skip this work if no TLS connection of a flooding client has ever been closed.
         local has_seen_tls_flood = period_end > 0
         local next_free = has_seen_tls_flood and connections.next_free()
         C.ngx_event_accept(event)
@@ -304,6 +312,7 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(on_control_accept)
 
+    -- The nginx event that schedule() uses to call make_room() later. timer.timer is the event's node in nginx's tree of timers.
     local timer = ffi.new("headgate_event")
     timer.handler = function() safely(make_room) end
     timer.log = C.ngx_cycle.log
@@ -319,8 +328,7 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    --- Hook into every listening socket. Returns the number of busy connections above which
-    -- closing starts.
+    --- Replace the accept handler of every listening socket with ours, and compute the thresholds. Returns normal_threshold.
     -- @param shape the measured sizes and offsets of the connection table in this nginx build
     -- @param trusted a C string with the CIDRs of the trusted proxies, which may have any number of slow connections
     exports.install = function(shape, trusted)

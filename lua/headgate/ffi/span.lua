@@ -1,7 +1,8 @@
 --- A span is a pointer and a length. It lets us work on long client input, such as a path, without creating a Lua string.
 --
--- Long strings can be very slow: OpenResty's LuaJIT hashes only some bytes of a string of 128 bytes or more. Strings that differ
--- only in other bytes share one hash chain until they are collected, and LuaJIT compares each new string with the whole chain.
+-- Long strings can be very slow. LuaJIT stores every string once, in a hash table, and OpenResty's LuaJIT hashes only some of the bytes if
+-- the string has 128 bytes or more. So long strings that differ only in the other bytes all land in one hash chain, until they are
+-- collected. LuaJIT compares each new string with that whole chain.
 --
 -- A "text" is a value of one of two types: a Lua string if it is shorter than 128 bytes, and otherwise a span. Callers rarely need to
 -- know which, because both support #, ==, tostring, and the methods byte, sub, lower and find (without patterns).
@@ -40,11 +41,11 @@ local function from_bytes(data, length)
     end
     return text
 end
-_M.of = from_bytes
+_M.of = from_bytes -- other modules call it as span.of(data, length)
 
 --- Return the contents of a string.buffer as a text, which is valid until the buffer is written again.
 local function from_buffer(out)
-    return from_bytes(out:ref())
+    return from_bytes(out:ref()) -- ref() returns a pointer and a length
 end
 _M.from_buffer = from_buffer
 
@@ -107,7 +108,8 @@ function methods:find(wanted, init, plain)
         return nil
     end
     local found = C.memchr(data + (init - 1), byte(wanted), length - init + 1)
-    if found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
+    -- memchr is much faster than memmem, but has found only the first byte. Search for the whole of `wanted` from there.
+    if found ~= nil and #wanted > 1 then
         local remaining_bytes = length - (cast(BYTE_POINTER, found) - data)
         found = C.memmem(found, remaining_bytes, wanted, #wanted)
     end
@@ -164,7 +166,7 @@ end
 -- level branches on their first 127 bytes, the level below on the next 127 bytes, and so on. Pieces of that size are cheap strings.
 -- For example, key1 has 200 bytes, and key2 and key3 have 300 bytes each. If key2 and key3 differ in their first piece, the trie is:
 --   { [200] = key1, [300] = { [first piece of key2] = key2, [first piece of key3] = key3 } }
-local tries_by_table = setmetatable({}, { __mode = "k" })
+local tries_by_table = setmetatable({}, { __mode = "k" }) -- the trie of each table; weak keys let unused tables be collected
 local PIECE_BYTES = LONG - 1
 local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
@@ -173,7 +175,8 @@ local function piece_at(text, position)
     return piece
 end
 
--- Add a key to the trie at or below node[branch]. `position` is the start of the first piece on which no level has branched yet.
+-- Store a key in node[branch], or further down if that place is taken. `position` is the start of the key's first unused piece, which
+-- chooses the branch at the next level.
 local function insert(node, branch, key, position)
     local child = node[branch]
     if not child then
@@ -215,19 +218,22 @@ function _M.look_up(map, text)
     return key and text == key and map[key] or nil
 end
 
---- Do the same as set(text), where `set` is a setter of the ngx API, which accepts only strings and copies them into nginx's memory.
+--- Do the same as set(text), but without turning a span into a long string. `set` is a setter of the ngx API, which accepts only strings
+-- and copies them into nginx's memory.
 --
--- For example, to set the URI to a span of 500 bytes, we first set it to a placeholder of 500 bytes, "xxx...x/". That string is cheap,
--- because it is the same for all URIs of this length. We then read $uri to find nginx's copy, and overwrite it with the real bytes.
+-- For example, to set the URI to a span of 500 bytes, we first set it to a placeholder of 500 bytes, "xxx...x/". That string is cheap
+-- although it is long, because all URIs of this length share it. We then read $uri to find nginx's copy, and overwrite it with the real
+-- bytes.
 -- @param text must contain no character that the setter would escape
 -- @tparam function set the setter, which takes one string
 -- @tparam function get_variable get_variable(name, convert) returns convert(pointer, length) for the value of an nginx variable
 -- @tparam string variable_name the nginx variable that the setter changes, such as "uri"
 function _M.pass_to_setter(text, set, get_variable, variable_name)
     if type(text) ~= "string" then
-        local placeholder = rep("x", text.length - 1) .. "/" -- the "/" stops nginx's search for a file extension
+        -- The final "/" stops nginx's search for a file extension, which runs backwards from the end.
+        local placeholder = rep("x", text.length - 1) .. "/"
         set(placeholder)
-        local nginx_copy = get_variable(variable_name, from_bytes)
+        local nginx_copy = get_variable(variable_name, from_bytes) -- a span that points into nginx's memory, if the value is long
         if type(nginx_copy) == "cdata" and nginx_copy == placeholder then
             copy(nginx_copy.data, text.data, text.length)
             return

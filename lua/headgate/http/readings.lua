@@ -41,7 +41,8 @@ local function replacer(pattern, replacement)
     return function(path) return (gsub(path, pattern, replacement)) end
 end
 
--- Return a function that cuts a path before the first match. Without a match, the end index is -1, which keeps the whole path.
+-- Return a function that cuts a path before the first match of a pattern. Without a match, the end index is 0 - 1 = -1, which keeps the
+-- whole path.
 local function truncate_at(pattern)
     return function(path) return sub(path, 1, (find(path, pattern) or 0) - 1) end
 end
@@ -66,35 +67,37 @@ local function dot_segment_resolver(ending)
 end
 
 local decode = percent_decoder(".") -- the class "." matches every character
--- Decodes the harmless escapes: characters that clients normally encode and that cannot change a path's structure, such as the space.
--- The class excludes the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? # %.
+-- Decodes the "harmless" escapes, such as %20 for a space. An escape is harmless if clients normally encode its character, and decoding it
+-- cannot change a path's structure. So the class excludes the unreserved characters (letters, digits and ._~-), which clients do not need
+-- to encode, and it excludes the delimiters (/\;?#%).
 local decode_harmless_escapes = percent_decoder("[^%w._~/\\;?#%%-]")
 
--- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`.
--- The comments name software that behaves this way.
+-- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`. The comments give the effect, and
+-- name software or standards that behave this way.
 local STEPS = {
-    { trigger = "%", normalize = decode }, -- nginx, WSGI, PHP
-    { trigger = "%", normalize = percent_decoder("[^/]") }, -- Go's ServeMux, Spring
-    { trigger = "%", normalize = percent_decoder("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
-    { trigger = "%2", normalize = percent_decoder("%.") }, -- the URL standard
-    { trigger = "\\", normalize = replacer("\\", "/") }, -- the URL standard, IIS
-    { trigger = ";", normalize = replacer(";[^/]*", "") }, -- servlet containers
-    { trigger = "//", normalize = replacer("//+", "/") },
-    { trigger = "//", normalize = replacer("^//+[^/]*/?", "/") }, -- URL parsers read //name as a host
-    { trigger = "/.", normalize = dot_segment_resolver("/") },
-    { trigger = "/.", normalize = dot_segment_resolver("") }, -- Go's path.Clean
-    { trigger = ";", normalize = truncate_at(";") }, -- Fastify
-    { trigger = "#", normalize = truncate_at("#") },
-    { trigger = "?", normalize = truncate_at("?") }, -- after a proxy that decodes
+    { trigger = "%", normalize = decode }, -- decodes all escapes: nginx, WSGI, PHP
+    { trigger = "%", normalize = percent_decoder("[^/]") }, -- decodes all but %2F: Go's ServeMux, Spring
+    { trigger = "%", normalize = percent_decoder("[%w._~-]") }, -- decodes only unreserved characters: RFC 3986 section 6.2.2.2
+    { trigger = "%2", normalize = percent_decoder("%.") }, -- decodes only %2E, the dot: the URL standard
+    { trigger = "\\", normalize = replacer("\\", "/") }, -- /a\b becomes /a/b: the URL standard, IIS
+    { trigger = ";", normalize = replacer(";[^/]*", "") }, -- /a;x/b becomes /a/b: servlet containers
+    { trigger = "//", normalize = replacer("//+", "/") }, -- /a//b becomes /a/b
+    { trigger = "//", normalize = replacer("^//+[^/]*/?", "/") }, -- //a/b becomes /b: URL parsers read //a as a host
+    { trigger = "/.", normalize = dot_segment_resolver("/") }, -- /a/b/.. becomes /a/
+    { trigger = "/.", normalize = dot_segment_resolver("") }, -- /a/b/.. becomes /a: Go's path.Clean
+    { trigger = ";", normalize = truncate_at(";") }, -- /a;x/b becomes /a: Fastify
+    { trigger = "#", normalize = truncate_at("#") }, -- /a#b becomes /a
+    { trigger = "?", normalize = truncate_at("?") }, -- /a?b becomes /a: a backend behind a proxy that has decoded %3F to "?"
     { trigger = "%00", normalize = truncate_at("%%00") }, -- C strings end at a zero byte
     { trigger = "%0", normalize = truncate_at("%%0[aA]") }, -- a regex whose "$" or "(.*)" stops at a line feed
     { trigger = "%0", normalize = truncate_at("%%0[dD]") }, -- the same for a carriage return
 }
 
---- List the readings of a request target.
--- @tparam string target as the backend gets it
--- @tparam boolean|nil keep_harmless_escapes if true, the list also has readings in which an escape such as "%20" stays encoded
--- @treturn table|nil paths, to be given to the router; nil if there are too many
+--- List the readings of a request target. The first reading is the target's own path.
+-- @tparam string target the path and query, as the backend gets them
+-- @tparam boolean|nil keep_harmless_escapes normally, harmless escapes are decoded first, so "/my%20files" has only the reading
+--   "/my files". If this is true, the list also has the reading "/my%20files".
+-- @treturn table|nil the paths, which the caller can look up in the router; nil if there are too many
 function _M.of_path(target, keep_harmless_escapes)
     local sent_path = match(target, "^/[^?]*") or "/"
     local first = keep_harmless_escapes and sent_path or decode_harmless_escapes(sent_path)
@@ -127,7 +130,8 @@ end
 -- backend might do. Any delimiter that a backend may recognize ends the segment.
 function _M.has_parent_segment(path)
     local decoded = decode(decode(path)) .. "/"
-    -- Look for a slash or backslash, then "..", and then one of / \ ; ? # % or a control character.
+    -- Look for a slash or backslash, then "..", and then one of / \ ; ? # % or a control character. The "%" covers escapes such as %00,
+    -- which stay encoded.
     return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
 end
 
@@ -145,13 +149,13 @@ end
 --   "/users" may read the path as /admin/users. For that hostname, this result is "\admin".
 function _M.of_name(name)
     local names = {}
-    local seen = { [name] = true, [""] = true }
+    local seen = { [name] = true, [""] = true } -- the result omits the name itself, and an empty reading
     if #name > MAX_NAME_LENGTH then
         return nil
     end
     local decoded = lower(decode(name))
     local authority = match(decoded, "^[^\\?#]*")
-    -- A backend may read the name from its start, or from one of two later positions.
+    -- A backend may take the hostname from the start of the text, from after an "@", or from after a comma.
     local after_user_info = match(authority, "[^@]*$") -- "b" in "a@b"
     local last_list_item = match(decoded, "[^@,]*$") -- "b" in "a,b"
     for _, candidate in ipairs({ decoded, after_user_info, last_list_item }) do

@@ -1,7 +1,8 @@
 --- Reads and matches the claims of an authenticated client, such as the claims of a JWT.
 --
--- The module also keeps login sessions small. reader() and matcher() record on the route which claims they need, and reduce() later
--- drops the others. For example, if a user is in 200 groups and the route only checks for "admin", the session stores only that group.
+-- The module also keeps login sessions small. When a route's filters are built, they call reader() and matcher(), which record in
+-- route.needed_claims which claims the route uses. At a login, reduce() drops all other claims. For example, if a user is in 200 groups and
+-- the route only checks for "admin", the session stores only that group.
 local user = require "headgate.pdk.user"
 
 local concat, find, format = table.concat, string.find, string.format
@@ -11,11 +12,12 @@ local ipairs, pairs, type = ipairs, pairs, type
 local _M = {}
 
 local NONE = {}
--- In route.needed_claims, a claim has either the set of values that the route checks for, or this constant.
+-- route.needed_claims maps the name of a claim to the set of values that the route checks for. If the route needs the claim's whole value,
+-- the entry is this constant instead.
 local WHOLE_CLAIM = true
 -- These claims are space-separated lists (RFC 8693 section 4.2).
 local SPACE_SEPARATED = { scope = true, scp = true }
--- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID.
+-- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID. Such numbers are ignored.
 local MAX_EXACT_NUMBER = 2 ^ 53
 
 --- Convert a string, number or boolean to a string. Return nil for other values.
@@ -65,14 +67,15 @@ end
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
--- A policy may list thousands of values and apply to many routes. Those routes receive the same Lua table for each condition, so these
--- caches use that table as the key, and build each set only once. Weak keys let an entry go when its configuration is gone.
+-- A condition is a list of a claim's name and the values that the claim may have, such as { "groups", "admin", "ops" }. One condition may
+-- have thousands of values and apply to many routes, so the two caches below build each set of values only once. The condition's table
+-- itself can be the cache key, because all those routes receive the same Lua table. The keys are weak, so an entry is garbage collected
+-- when its policy is gone.
 local WEAK_KEYS = { __mode = "k" }
 local sets_by_condition = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
 
---- Return the values of a condition as a set. Email addresses are converted to lower case.
--- @tparam table condition the name of a claim, followed by its values, such as { "groups", "admin", "ops" }
+--- Return the values of a condition as a set, such as { admin = true, ops = true }. Email addresses are converted to lower case.
 local function wanted_values(condition)
     if not sets_by_condition[condition] then
         local claim_name = condition[1]
@@ -104,8 +107,9 @@ local function union(a, b)
     return unions[a][b]
 end
 
---- Record that a route needs a claim.
--- @param values the set of values that the route checks for, or WHOLE_CLAIM
+--- Add a claim to route.needed_claims. If several filters of the route use the same claim, the route needs everything that any of them
+-- needs.
+-- @param values the set of values that one filter checks for, or WHOLE_CLAIM
 local function record_needed_claim(route, name, values)
     local needed = route.needed_claims or {}
     route.needed_claims = needed
@@ -124,8 +128,8 @@ local function percent_encode(character)
     return format("%%%02X", character:byte())
 end
 
---- Format a claim as one string, with commas between list elements. A comma inside an element is percent-encoded,
--- because the group "a,admin" would otherwise be read as two groups. So is a leading or trailing space.
+--- Format a claim as one string, with commas between list elements. A comma inside an element is percent-encoded, because the group
+-- "a,admin" would otherwise be read as two groups. A leading or trailing space is encoded too, because the backend may trim it.
 local function format_claim(value)
     if type(value) ~= "table" then
         return text_of(value)
@@ -156,7 +160,7 @@ function _M.reader(name, route)
         end
         local value = find_claim(claims, name)
         local text = format_claim(value)
-        return text
+        return text -- the local variable avoids a tail call, which LuaJIT cannot compile
     end
 end
 
@@ -227,6 +231,7 @@ end
 -- @tparam table conditions lists of a claim's name and its values (claims.Conditions in Go)
 -- @treturn function function(claims) reports whether each named claim has one of its values
 function _M.matcher(conditions, route)
+    -- Start with a matcher that accepts every authenticated client. Each condition wraps the matcher so far in a stricter one.
     local matches = function(claims) return claims ~= nil end
     for _, condition in ipairs(conditions) do
         local name = condition[1]
@@ -248,8 +253,8 @@ function _M.needed_by(route)
     return route.needed_claims or NONE
 end
 
---- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by().
--- Lists keep only the values that the route checks for.
+--- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by(). A list
+-- keeps only the values that the route checks for, unless the route needs the whole claim.
 function _M.reduce(claims, needed)
     local kept = { sub = claims.sub, iss = claims.iss }
     for name, wanted in pairs(needed) do
@@ -264,7 +269,7 @@ function _M.reduce(claims, needed)
             end
             value = list
         end
-        kept[name] = value
+        kept[name] = value -- a nested claim is stored under its full name, such as "realm_access.roles", which find_claim tries first
     end
     user.keep(claims, kept) -- adds the claims that describe the user, such as the email address
     return kept

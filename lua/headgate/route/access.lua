@@ -1,21 +1,28 @@
 --- Runs the access checks of a route, such as rate limits, IP allow-lists and authentication.
 --
--- Each check has an owner, which is the place where it was configured. The owners run in this order: headgate.yaml, the Gateway,
--- the ListenerSet, the route. All checks of one owner finish before the checks of the next owner begin.
+-- Checks can be configured at four levels, which run in this order: headgate.yaml, the Gateway, the ListenerSet, the route. All checks of
+-- one level finish before those of the next level begin. The code calls a level an "owner", and numbers the owners from 1 to 4.
 --
 -- The checks are grouped into a linked list of steps, for example:
 --   the Gateway's rate limits -> the Gateway's login -> the route's IP allow-list -> PASSED
--- r.step records how far the request r has come, so that exit.lua can verify that it has reached PASSED before it is forwarded.
+-- r.step is the step that the request `r` has reached. exit.lua verifies that it is PASSED before the request is forwarded. A check rejects
+-- a request with r:answer(status, reason for the logs), and returns true if it has responded.
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
---- The owner numbers must match filter.Owner in Go. The Gateway is 2 and the ListenerSet is 3.
+--- The numbers of the owners, which must match filter.Owner in Go. CONFIGURATION is headgate.yaml. This file needs no names for the Gateway
+-- (2) and the ListenerSet (3).
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
--- The end of every list of steps. A step has an owner, a position in the running order, a function run(r), and the next step.
+-- PASSED ends every list of steps. An ordinary step has these fields:
+--   owner     the level of its checks
+--   position  a number that grows from step to step, so that comparing two positions tells which step runs first
+--   run       function(r), which runs its checks
+--   next      the following step
 local PASSED = { owner = math.huge, position = math.huge }
 _M.PASSED = PASSED
 
+-- A check that has the signature of a filter's hook. Its first argument, the filter's settings, is not needed.
 local function check_ip_allow_list(_, r)
     -- r:admitted() looks up the client IP in the route's allow-list. It returns nil if the list has not been loaded.
     local admitted = r:admitted()
@@ -29,22 +36,25 @@ end
 --- Wrap a filter's "limit" hook, so that fetching an error page does not count as a second request.
 --
 -- Suppose that the backend responds with 404, and a snippet has "error_page 404 /missing". The request then restarts with the path
--- /missing, and meets the checks again. It skips the rate limits from annotations, as it would in nginx. It skips the rate limits of
--- a policy only if it had passed them before the restart.
+-- /missing, and meets the checks again. The second time, it skips these limits:
+--   - All rate limits from annotations, as it would in nginx.
+--   - The rate limits of a policy, but only if the request had got past them before the restart.
+-- @tparam number position the position of the step that contains this limit
 local function skip_limit_for_error_page(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
         if r.fetches_error_page then
+            -- r.step_before_restart is the step that the request had reached the first time.
             local passed_before = r.step_before_restart and r.step_before_restart.position > position
             if passed_before or not filter.is_from_policy then
-                return false
+                return false -- skip the limit, and let the request continue
             end
         end
         return limit(conf, r)
     end
 end
 
---- Append the hook `name` of each filter that belongs to the step's owner to step.run.
+--- Add hooks to step.run: the hook called `name` of each filter that has such a hook, and is configured at the step's level.
 local function add_hooks(step, filters, name)
     for _, filter in ipairs(filters) do
         local hook = filter.owner == step.owner and filter.hooks[name]
@@ -52,15 +62,15 @@ local function add_hooks(step, filters, name)
             if name == "limit" then
                 hook = skip_limit_for_error_page(filter, step.position)
             end
-            -- chain returns a function that calls the earlier hooks and then this hook, until a hook responds.
+            -- chain returns a function that calls the earlier hooks and then this hook. It stops as soon as a hook has responded.
             step.run = chain(step.run, hook, filter.conf)
         end
     end
 end
 
---- Make the steps of a route. Each owner has two: its limits, and then its other checks.
+--- Create the steps of a route. Each owner has up to two steps: one for its limits, and then one for its other checks.
 -- @tparam table filters the route's filters, each with owner, hooks and conf; see plan.lua
--- @tparam number|nil allow_list_owner the owner of the route's IP allow-list, if that is to be checked
+-- @tparam number|nil allow_list_owner the level at which the route's IP allow-list is checked; nil if it is not to be checked
 -- @treturn table the first step
 function _M.build(filters, allow_list_owner)
     local first = PASSED
@@ -77,7 +87,7 @@ function _M.build(filters, allow_list_owner)
         end
         add_hooks(checks, filters, "access")
 
-        for _, step in ipairs({ checks, limits }) do
+        for _, step in ipairs({ checks, limits }) do -- `limits` is put in front last, so it runs first
             if step.run then
                 step.next = first
                 first = step
@@ -87,11 +97,13 @@ function _M.build(filters, allow_list_owner)
     return first
 end
 
---- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
--- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
+--- Decide whether the `except` list of a policy exempts the request, and if so, record the matching exception in r.exemptions. The policy's
+-- checks look there. This function runs once, before the first check, so that all of them agree even if a filter changes the request later.
+-- r.explaining is true for a dry run by `headgate explain`.
+-- @tparam table entry has the policy's name in `policy`, and its list in `except`
 function _M.decide_exemption(entry, r)
-    -- entry holds a policy's name and its `except` list. Suppose that the list has /public, but the route rewrites /public/admin to
-    -- the protected /admin. Then no exception is found, and lost_by_rewrite is true.
+    -- lost_by_rewrite is true if an exception matches the requested path, but does not apply because of a rewrite. For example,
+    -- /public/admin matches the exception /public, but the route rewrites it to the protected path /admin.
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then
         r.exemptions = r.exemptions or {}
@@ -114,8 +126,8 @@ function _M.decide_exemption(entry, r)
     end
 end
 
---- Run `step` and its successors, until a check responds (true) or the steps up to last_owner are done (false).
--- The owner of PASSED is infinite, so the recursion always ends there.
+--- Run `step` and its successors. Return true as soon as a check has responded, and false once the steps of all owners up to last_owner are
+-- done. The owner of PASSED is infinite, so the recursion ends there at the latest.
 local function run_from(step, r, last_owner)
     r.step = step
     if step.owner > last_owner then
@@ -133,7 +145,7 @@ end
 function _M.run(r, last_owner)
     -- The plan is the compiled form of the route's filters. Its first_step is the result of build().
     local plan = r.route.plan
-    if plan.decide_exemptions then
+    if plan.decide_exemptions then -- calls decide_exemption for each policy that has an `except` list
         plan.decide_exemptions(r)
     end
     return run_from(plan.first_step, r, last_owner)

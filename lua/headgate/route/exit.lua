@@ -4,8 +4,10 @@
 -- A "check" is a filter that can reject a request, such as a login. A policy may exempt requests from its checks with an `except`
 -- list. For example, a request for /public skips the login. If a filter then changes the path to /admin, permits() stops it.
 --
--- The checks run as a list of steps (access.lua). r.step is the step that the request r has reached: nil before the first check,
--- and access.PASSED after the last. r.exemptions maps each policy that has exempted the request to the matching entry of its list.
+-- The checks run as a list of steps (access.lua). These fields of the request `r` say what has happened to it:
+--   r.step         the step that it has reached: nil before the first check, and access.PASSED after the last
+--   r.exemptions   maps each policy that has exempted it to the matching entry of that policy's `except` list; nil if there is none
+--   r.exempt_path  set if such an entry has a path: the path that the backend was going to receive when the exemption was granted
 --
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
@@ -18,8 +20,9 @@ local _M = {}
 
 local NONE = {}
 
--- The outer checks are configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. step.owner numbers these
--- places in running order, and the route comes last. So a request that has reached a step of the route has passed the outer checks.
+-- The "outer checks" are those configured above the route. step.owner is the level at which a step was configured: 1 for headgate.yaml, 2
+-- for the Gateway, 3 for the ListenerSet, and 4 (access.ROUTE) for the route. The steps run in that order, and access.PASSED has an
+-- infinite level. So a request that has reached level 4 or higher has passed the outer checks.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
@@ -27,11 +30,12 @@ end
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
 local function exemptions_still_apply(r)
     local path = targets.final_path(r)
-    -- r.exempt_path is the backend path for which the exemptions were granted. A plugin is trusted to choose any other path.
+    -- The exemptions were granted for r.exempt_path. They also cover a path that a plugin has set, because plugins are trusted.
     local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
+    -- The request stays exempt from a policy if the entry that exempted it still matches, or if another entry of the policy's `except` list
+    -- matches the changed request. plan.exceptions_by_policy has those lists.
     for policy, exception in pairs(r.exemptions) do
-        -- Either the original entry still matches, or the policy must exempt the new path too.
-        local path_still_matches = path_is_approved or not exception.path
+        local path_still_matches = path_is_approved or not exception.path -- An entry without a path matches any path.
         local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
         local still_matches = other_conditions_match and path_still_matches
         if not still_matches and not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
@@ -41,8 +45,8 @@ local function exemptions_still_apply(r)
     return true
 end
 
---- Report whether the client would also be allowed to request this path of a protected Service directly. For example, a public
--- route must not serve /admin as its error page if the route for /admin requires a login.
+--- Report whether the client would also be allowed to request `path` from the upstream directly. For example, a public route must not serve
+-- /admin as its error page if the route for /admin requires a login.
 local function could_request_directly(r, upstream_id, path)
     -- The client has skipped the checks of these policies, so each of them must exempt the other path too.
     for policy in pairs(r.exemptions or NONE) do
@@ -52,14 +56,15 @@ local function could_request_directly(r, upstream_id, path)
     end
     local direct_route = r:find_route(path)
     if not direct_route then
-        return true
+        return true -- No route serves that path, so no check protects it.
     end
-    -- The checks of that route matter only if it leads to the same Service. If the route is unavailable, fail closed and assume so.
+    -- direct_route is the route that a client's own request for the path would take. Its checks matter only if it leads to the same Service
+    -- as the error page. If direct_route is closed (`unavailable` is true), fail closed and assume that it does.
     local may_have_same_service = direct_route.unavailable == true
     if not may_have_same_service and direct_route.backend then
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
     end
-    -- cover() is true if the first set of checks includes the second.
+    -- The current route must have every check that the direct route has.
     return not may_have_same_service or checks.includes(checks.of(r.route), checks.of(direct_route))
 end
 
@@ -81,7 +86,8 @@ function RULES.copy(r, destination)
     elseif not r.exempt_path then
         return true
     end
-    -- The request has skipped checks because of its path. If the copy goes to another path, no skipped policy may protect that path.
+    -- The request has skipped some policies because of its path. Suppose that /public is exempt, and the mirror's target is /admin on the
+    -- same Service. The copy would then reach /admin without a login. So if the copy has another path, no skipped policy may protect it.
     local path = targets.decoded_path(tostring(destination.target))
     if path == r.exempt_path then
         return true
@@ -98,16 +104,18 @@ end
 --- The gateway fetches an error page from a Service, and sends it to the client.
 function RULES.error_page(r, destination)
     if destination.protected then
-        -- The page comes from a protected Service. Allow it only if the request has reached its backend (r.forwarded),
-        -- and the client could have requested the page directly.
+        -- The page comes from a Service that some route protects with checks. Allow it only if the request has passed all its own checks
+        -- and was sent to its backend (r.forwarded), and if the client could have requested the page directly.
         return r.forwarded and r.step == access.PASSED
             and could_request_directly(r, destination.id, targets.decoded_path(destination.target))
     end
-    -- A client that an outer check has rejected must not reach a Service that the route's author has chosen.
+    -- The administrator's own error backend may serve anybody. Any other Service was chosen by the route's author, and must not get a
+    -- request that an outer check has rejected.
     return destination.of_administrator or passed_outer_checks(r)
 end
 
---- The request is routed again, and will meet all checks of its new route. A restart must not undo the rejection by an outer check.
+--- The request is routed again, and will meet all checks of its new route. That is allowed before the first check, and after the
+-- outer checks. It is forbidden in between, because a restart must not undo the rejection by an outer check.
 function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end

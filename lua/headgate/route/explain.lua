@@ -7,8 +7,9 @@ local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
 
---- Find the rule of a virtual host that leads to a route. This reverses the router's lookup, in which the route for the exact path
--- /cart, for example, is host[host.paths.exact["/cart"]].
+--- Find the type and path of the rule that leads to a route. An Ingress route does not record them, so search the host's path indexes for
+-- it. These indexes map a path to the key under which the host stores the route. For example, the route for the exact path /cart is
+-- host[host.paths.exact["/cart"]].
 -- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
 -- @treturn string|nil the rule's path; a prefix has no trailing slash
 local function find_rule(host, route)
@@ -17,7 +18,7 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- The router keeps the paths over which a regex may take precedence in a second, optional table of the same form.
+    -- Most paths are indexed in host.paths. The paths over which a regex may win are in a second, optional index of the same form.
     local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
@@ -49,8 +50,8 @@ local function describe(host, route, request_path)
     end
     return {
         type = kind, path = path, source = route.source,
-        protected = route.protected, -- the request is rejected, so that it cannot bypass an access check
-        unavailable = route.unavailable == true or nil, -- the route's objects are invalid; nil omits the field
+        protected = route.protected, -- the route stands for a rejection; see router.closing below
+        unavailable = route.unavailable == true or nil, -- true if the route rejects all requests; any other value is omitted
         maxBody = route.maxBody,
         policy = route.policy, -- the timeouts and the number of tries
         profile = route.profile, -- the nginx location that proxies the request
@@ -68,15 +69,17 @@ end
 --   publish    publish(report) receives the whole report of the current request after each change
 --   revision   returns the revision of the configuration that is being served
 --   address    returns the client IP
--- @treturn table the wrappers router, upstreams and clients, and the callbacks note, refused and ambiguous
+-- @treturn table the wrappers router, upstreams and clients, and the callbacks note, refused and ambiguous. The handler calls the wrappers
+--   as methods, as in router:host(...), so their first parameter `_` is the unused self.
 function _M.watch(deps)
     local report = {}
     local router, upstreams, clients = {}, {}, {}
 
-    -- The request handler calls this function first, so it starts a new report.
+    -- Look up the virtual host for a hostname. The request handler calls this function first, so it starts a new report.
     function router.host(_, name, config_version)
         -- The last result is the Gateway listener, or a text that says why there is none.
         local host, load_failed, reject_status, listener_or_reason = deps.router:host(name, config_version)
+        -- `name` is the requested hostname. `host` is the configured name that it matches, such as "*.example.com".
         report = { revision = deps.revision(), name = name, host = host and host.name, broken = load_failed }
         report.closed = reject_status == 444 or nil -- 444 makes nginx close the connection without a response
         if type(listener_or_reason) == "table" then
@@ -97,7 +100,7 @@ function _M.watch(deps)
         local route, captures, err = deps.router:match(host, path)
         report.path = tostring(path)
         report.error = err
-        local host_of_rule = route and route.rule and route.rule.host -- may be less specific, such as a wildcard
+        local host_of_rule = route and route.rule and route.rule.host -- the rule may come from a less specific host, such as *.example.com
         report.host = host_of_rule or host.id or host.name
         report.route = route and describe(host, route, report.path)
         deps.publish(report)
@@ -112,8 +115,9 @@ function _M.watch(deps)
         return route
     end
 
-    -- Suppose that one rule protects /admin with a login, but a request under /admin has matched another rule without it.
-    -- The router then returns a route that rejects the request.
+    -- Test the route's deny prefixes, which the router calls closings. A deny prefix is a path that the route must not serve, because
+    -- another rule protects it. For example, a public route for "/" must not serve /admin, whose rule has a login. If one matches, the
+    -- router returns a substitute route that rejects the request.
     function router.closing(_, route, path)
         local rejecting_route = deps.router:closing(route, path)
         if rejecting_route then
@@ -153,7 +157,8 @@ function _M.watch(deps)
         deps.publish(report)
     end
 
-    -- Record that a rule for all hosts has rejected the request before routing.
+    -- Record that a rule for all hosts, such as a blocked client IP, has rejected the request. That happens before router.host has started
+    -- a report, so publish a new one.
     local function refused(reason)
         deps.publish({ revision = deps.revision(), notes = { reason } })
     end
@@ -176,7 +181,8 @@ function _M.phase(deps)
         local address = var.proxy_protocol_server_addr or ""
         local is_ipv6 = find(address, ":", 1, true)
         var.headgate_server_addr = is_ipv6 and "[" .. address .. "]" or address
-        -- The scheme "forwarded" means that trusted proxies are configured. Decide the trust by the simulated client IP.
+        -- The scheme "forwarded" means that trusted proxies are configured. $headgate_trusted says whether the X-Forwarded-* headers are
+        -- believed, and nginx has derived it from the real sender. $headgate_explain_trusted is the same flag for the simulated client IP.
         if scheme == "forwarded" then
             var.headgate_trusted = var.headgate_explain_trusted
         end

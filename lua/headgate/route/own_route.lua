@@ -2,8 +2,8 @@
 -- If the subrequest went through a listener, it would lose the headers that describe the client. It would also come from the
 -- gateway's own address, which an IP allow-list may trust.
 --
--- Two routes are involved. A client asks for /app, whose route (r.route) has an authentication filter. That filter sends the
--- subrequest for /oauth2/auth, which matches the second route (`route`).
+-- Two routes are involved. A client asks for /app, whose route has an authentication filter. That filter sends the subrequest for
+-- /oauth2/auth, which matches a second route. Below, `r` is the client's request, `r.route` is the first route, and `route` is the second.
 local filter_list = require "headgate.route.filter_list"
 local rewrite = require "headgate.http.rewrite"
 local split = require "headgate.route.split"
@@ -13,21 +13,23 @@ local find, gsub, match = string.find, string.gsub, string.match
 local _M = {}
 
 local NONE = {}
--- A direct subrequest runs none of its route's filters, so each of them must be safe to skip. This maps a filter's name to true if it
--- always is, or to a function that decides.
+-- A subrequest that goes directly to the backend runs none of the second route's filters, so each of them must be safe to skip. SKIPPABLE
+-- maps a filter's name to true if skipping is always safe, to a function that decides, or to nil if it is never safe.
 local SKIPPABLE = {}
 for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
 end
 
---- Check whether a subrequest for `path` may go directly to the backend of `route`. `r` is the client's request.
--- @treturn string|nil why the route cannot take the request
+--- Return why a subrequest for `path` may not go directly to the backend of `route`, or nil if it may. `r` is the client's request.
+-- @treturn string|nil the end of the sentence "it leads to a route of this gateway that ..."
 local function why_unusable(route, r, path)
     local filters = route.steps or NONE -- the settings of the route's filters, by name
     -- If the route's Service does not exist, its error_pages filter sends requests to the default backend instead. That backend may
     -- respond with 200, which must not count as successful authentication.
     local service_is_missing = (filters.error_pages or NONE).missing
-    local rejects_all_requests = route.unavailable == true -- other values only mark a route that needs more than plain proxying
+    -- route.unavailable is true for a closed route, which rejects all requests. It can also be "guarded", for an open route that has checks
+    -- or filters.
+    local rejects_all_requests = route.unavailable == true
     local has_backend = route.backend or route.backends
     if rejects_all_requests or service_is_missing or not has_backend then
         return "has no backend"
@@ -35,12 +37,13 @@ local function why_unusable(route, r, path)
     for filter_name, conf in pairs(filters) do
         local skip_rule = SKIPPABLE[filter_name]
         local may_skip = skip_rule == true
-        if skip_rule and not may_skip then
-            -- The function also gets the filter's settings on the client's route, to see whether the client has passed the same check.
+        if skip_rule and not may_skip then -- skip_rule is a function
+            -- The function gets the filter's settings on both routes. For example, a client certificate check on /oauth2/auth may be
+            -- skipped if the client has passed an identical check on /app.
             may_skip = skip_rule(conf, r.route.steps[filter_name], path, r)
         end
         if not may_skip then
-            return "has the step " .. filter_name .. " itself"
+            return "has the step " .. filter_name .. " itself" -- a "step" is a filter
         end
     end
     -- route.pool names the pool of backend connections, which depends on the protocol and the TLS settings.
@@ -61,8 +64,11 @@ end
 -- @tparam string hostname the hostname in the URL
 -- @tparam table subrequest
 -- @tparam table r the client's request
--- @tparam string|nil class an Ingress class can have an IP address and routes of its own. This names the class to whose address the
---   hostname resolves. It is "" for the address that the other classes share, and nil to use the class of the client's request.
+-- @tparam string|nil class the Ingress class in which to look for the route. A class can have its own IP address with its own routes,
+--   so the address of `hostname` decides which routes apply. The value is one of:
+--     a class name  the hostname resolves to the address of that class
+--     ""            the hostname resolves to the shared address, which serves all classes without an address of their own
+--     nil           use the same class as the client's request
 -- @treturn[1] string the ID of the upstream
 -- @treturn[2] nil
 -- @treturn[2] string error
@@ -81,8 +87,9 @@ function _M.find(deps, hostname, subrequest, r, class)
     -- r.stamp identifies the version of the routing state that the client's request uses.
     local host = deps.router:in_class(class):host(hostname, r.stamp)
     local route, captures
-    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typing
-    -- error in the URL would admit every client. Accept that host only if the URL has the hostname that the client has asked for.
+    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typing error
+    -- in the URL would admit every client. So accept the catch-all host only if the client has asked for the same hostname, as it has with
+    -- the URL https://$host/oauth2/auth.
     if host and (host.name ~= "" or hostname == r.get("host")) then
         route, captures = deps.router:match(host, path)
     end
@@ -93,6 +100,7 @@ function _M.find(deps, hostname, subrequest, r, class)
     if reason then
         return nil, "it leads to a route of this gateway that " .. reason
     end
+    -- Apply the route's path rewrite, if it has one. `captures` holds the groups of a path that is a regular expression.
     if route.rewrite then
         local new_path, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", args)
@@ -104,7 +112,7 @@ function _M.find(deps, hostname, subrequest, r, class)
     if route.peerHost then -- the Host header that is configured for the backend
         subrequest.host = gsub(route.peerHost, "%$host", function() return hostname end)
     end
-    subrequest.tls = route.pool ~= nil -- why_unusable has rejected all pools except "_https"
+    subrequest.tls = route.pool ~= nil -- the pool is either nil (plain HTTP) or "_https", because why_unusable has rejected all others
     -- A route has one backend, or several, of which one is picked at random. route.bounds holds their cumulative weights.
     return route.backend or split.pick(route.backends, route.bounds, deps.random)
 end

@@ -1,8 +1,10 @@
 --- Limits the time that one request may spend in regexes, because a running regex blocks the whole nginx worker.
 --
--- There are two ways to run a match. A fast match has a step limit so low that even the most expensive steps finish quickly. We try it
--- first for a short subject. If it hits that limit, or if the subject is long, we run an interruptible match: PCRE calls us back at
--- "callouts" in the pattern, where we read the clock, and abort the match when the time is used up.
+-- There are two ways to run a match:
+--   - A "fast" match has a limit on PCRE's steps. The limit is so low that the match ends quickly even if every step is expensive.
+--   - An "interruptible" match has callouts in its pattern, at which PCRE calls us back. We then read the clock, and abort the match
+--     if the time is used up.
+-- For a short subject, we try a fast match first. If it hits its limit, or if the subject is long, we run an interruptible match.
 --
 -- The "shape" of a pattern is the result of analyzing it: whether it is anchored, how many repeats such as * and + it has, and a copy
 -- of the pattern with callouts inserted.
@@ -19,7 +21,8 @@ local _M = {}
 -- system call. So we start with the cheap wall clock, and read the CPU clock only once a request has spent this long in regexes.
 local CPU_CLOCK_AFTER_MS = 1
 local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
--- The budget of CPU time from then on. A fast match of 3 ms may come before and after it, so the total stays below 20 ms.
+-- The CPU time that a request may use in regexes after its first CPU_CLOCK_AFTER_MS. A fast match takes up to 3 ms and cannot be
+-- interrupted, so it can overrun each of these two limits. The worst case is thus 1 + 3 + 10 + 3 = 17 ms, which stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -33,12 +36,16 @@ local ERRORS = {
 local SHORT_SUBJECT_BYTES = 256
 -- The number of bytes that a fast match may compare: 3 ms at 2 ns per byte.
 local MAX_COMPARED_BYTES = 1500000
--- Without its JIT, PCRE recurses on the worker's stack.
+-- A prefix for patterns. Without its JIT, PCRE recurses on the worker's stack, and this limit keeps the stack from overflowing.
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
---- Compute the step limit of a fast match. PCRE applies it to each starting position, of which an anchored pattern (or the option "a")
--- has only one. In one step, each repeat may scan the whole subject. For example, "^/a.*" compares at most 2 * 256 + 5 bytes per step,
--- so its limit is 2901 steps.
+--- Compute the step limit of a fast match, so that the match compares at most MAX_COMPARED_BYTES.
+--
+-- In one step, each repeat may scan the whole subject. For example, "^/a.*" has one repeat and is 5 bytes long, so a step compares at most
+-- (1 + 1) * 256 + 5 = 517 bytes. Its limit is 1,500,000 / 517 = 2901 steps.
+--
+-- An unanchored pattern is tried at each of up to 256 starting positions, and PCRE grants the full limit to every position. The limit of
+-- such a pattern is therefore 256 times lower. The option "a" anchors a pattern, as "^" does.
 local function step_limit(pattern, options, shape)
     local anchored = shape.anchored or find(options, "a", 1, true)
     local starts = anchored and 1 or SHORT_SUBJECT_BYTES
@@ -46,7 +53,8 @@ local function step_limit(pattern, options, shape)
     return floor(MAX_COMPARED_BYTES / (starts * bytes_per_step))
 end
 
---- @tparam table deps
+--- Create a regex runner that enforces the time limit.
+-- @tparam table deps
 --   new_engine   creates the regex engine from a callback, which returns false to abort a match; see ffi/pcre.lua
 --   data_of      returns the pointer to the bytes of a subject
 --   request_key  returns a key that identifies the current request
@@ -54,12 +62,13 @@ end
 -- @treturn table with these functions:
 --   run(subject, pattern, options)  returns the compiled regex, which holds the captures, and the number of captures.
 --                                   It returns nil if there is no match, and nil and a message after an error.
---   timed(phase)                    wraps the first phase of a request, so that each request starts with a full budget
+--   timed(phase)                    wraps the routing handler, function(scheme), so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
     local data_of, request_key = deps.data_of, deps.request_key
     local wall, cpu = deps.clocks.wall, deps.clocks.cpu
-    -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
+    -- The variables below track only one request: the last one that has run a regex. If request A yields and request B runs a regex, A's
+    -- totals are lost, and A resumes with a full budget.
     local current_request = 0 -- the request's key, or 0 for none
     local wall_used, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
     local last_wall_reading, last_cpu_reading = 0, 0
@@ -96,15 +105,17 @@ function _M.new(deps)
     end
     local engine = deps.new_engine(has_time_left)
 
-    -- Create the cache entry of a pattern, with its compiled form for fast matches. There is no such form if shape_of cannot analyze the
-    -- pattern, or if even one step could take too long. Compiling does not count towards the budget. Otherwise the first request
-    -- after a change of the routes could fail, only because it has to compile many patterns.
+    -- Create the cache entry of a pattern. entry.fast is the pattern compiled for fast matches. It is false if shape_of cannot analyze the
+    -- pattern, or if the step limit is 0 because even one step could take too long.
+    --
+    -- Compiling does not count towards the budget. Otherwise the first request after a change of the routes could fail, only because it has
+    -- to compile many patterns.
     local function new_cache_entry(pattern, options)
         local shape = shape_of(pattern)
         local limit = shape and step_limit(pattern, options, shape) or 0
         return { fast = limit > 0 and engine.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options) }
     end
-    local get_cache_entry = cache.new(new_cache_entry, wall)
+    local get_cache_entry = cache.new(new_cache_entry, wall) -- calls new_cache_entry for a pattern that is not cached yet
 
     -- Return the compiled form for interruptible matches. Most patterns never need it, so it is added to the entry on first use.
     local function compile_interruptible(entry, pattern, options)
@@ -120,9 +131,9 @@ function _M.new(deps)
         return entry.interruptible
     end
 
-    local function timed_run(run, regex, subject)
+    local function timed_run(match_function, regex, subject)
         read_clocks()
-        local result = run(regex, data_of(subject), #subject)
+        local result = match_function(regex, data_of(subject), #subject)
         add_elapsed(wall())
         return result
     end
@@ -140,7 +151,8 @@ function _M.new(deps)
         local entry = get_cache_entry(pattern, options)
         local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast
         local result = regex and timed_run(engine.run, regex, subject)
-        -- There was no fast match, or it has failed. Results below NO_MATCH are errors, such as hitting the step limit.
+        -- `result` is the number of captures after a match, NO_MATCH, or an error code, which is lower than NO_MATCH. Fall back to an
+        -- interruptible match if no fast match was possible, or if it has ended in an error, such as hitting the step limit.
         if not result or result < NO_MATCH then
             regex = compile_interruptible(entry, pattern, options)
             if not regex then

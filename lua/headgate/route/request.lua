@@ -40,7 +40,7 @@ local _M = {}
 -- nginx's status for closing the connection without a response.
 local NO_RESPONSE = 444
 
---- Is a Host header another spelling of the name that nginx routes by?
+--- Report whether the Host header has the same hostname as `name`, by which nginx routes. Case, a port and a final dot are ignored.
 local function same_host(name, header)
     if not header then
         return false
@@ -72,10 +72,10 @@ function _M.new(context, deps)
     local set = context.variables.set
     local read_path = context.variables.path
     local hsts = context.config.hsts
-    local guard_loose_paths = context.config.loose_paths -- if true, even an ordinary path is searched for other interpretations
+    local guard_loose_paths = context.config.loose_paths -- if true, checks also cover paths that differ in case or a trailing slash
     local state = context.state
     local router = context.router
-    local set_label = context.metrics and context.handover.set_label
+    local set_label = context.metrics and context.handover.set_label -- sets the label under which the metrics count the request
     local send_error = context.responses.send_error
     local redirect_to_https = context.responses.redirect_to_https
     local forward = deps.backend.forward
@@ -93,9 +93,10 @@ function _M.new(context, deps)
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
-    --- Correct the Host that the backend receives. A host in an absolute request target overrides the Host header (RFC 9112
-    -- section 3.2.2). An HTTP/1.0 request may have neither, and then we use the server's IP address.
-    -- `name` is the hostname by which the request is routed, and `header` is the Host header.
+    --- Correct $headgate_host, the Host header that the backend receives. `name` is the hostname by which the request is routed, and
+    -- `header` is the client's Host header.
+    -- The two differ if the request target is an absolute URL, whose host overrides the Host header (RFC 9112 section 3.2.2). An HTTP/1.0
+    -- request may have no hostname at all, and then the backend gets the server's IP address.
     local function correct_host_header(name, header)
         if name == "" then
             if (header or "") == "" then
@@ -120,11 +121,13 @@ function _M.new(context, deps)
         elseif reject_status then
             return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the daemon's first push, no host is known, and 404 would be wrong. The version 0 shows that the lookup came before
-        -- that push, even if the push has been committed since.
+        -- Before the daemon's first push, no host is known, so 404 would be wrong. Until that push, config_version and the committed
+        -- revision are both 0. The revision alone is not enough: it is read only here, and the first push may have arrived just after the
+        -- failed lookup.
         if load_failed or config_version == 0 or state:committed() == 0 then
             return send_error(503, "not-loaded")
         end
+        -- A health check may send any hostname, so respond to /healthz even though the host is unknown. A Gateway's port does not do that.
         local responded = not listener and serve_health_check()
         if not responded then
             return send_error(404, "unknown-host")
@@ -135,9 +138,9 @@ function _M.new(context, deps)
     -- @return the route, its regex captures, and the status to respond with in case there is no route
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- Suppose that a route gets new buffer sizes, which need a new nginx location (route.profile) and thus a reload. The old
-        -- workers still serve their open connections, but lack that location. They take the route from the host's previous version,
-        -- host.before, which only they have.
+        -- host.before is the previous version of the host. It is set only in workers that a reload has replaced, and that still serve their
+        -- open connections. Suppose that a route gets new buffer sizes. It then needs a new nginx location (route.profile), which the old
+        -- workers lack. So they use the route from the previous version.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -153,7 +156,7 @@ function _M.new(context, deps)
             deps.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
             return nil, nil, 503
         end
-        -- No rule matches. Use the host's fallback route if it has one, and otherwise the status.
+        -- No rule matches. Return the host's fallback route. If it is nil, the caller responds with 404.
         local fallback_route = router:rest(host)
         return fallback_route, nil, 404
     end
@@ -167,8 +170,9 @@ function _M.new(context, deps)
         end
     end
 
-    --- Record whether browsers send a login's session cookie to this host, because guarded.lua must hide it from backends.
-    -- The result is valid until the next push.
+    -- Record in host.has_login whether any path of this hostname has a login. A browser sends the login's session cookie with the other
+    -- paths too, so all requests to such a host must pass through guarded.lua, which hides the cookie from backends. The result is valid
+    -- until the next push, so host.login_stamp records the version for which it was computed.
     local function update_has_login(host, config_version)
         host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
         host.login_stamp = config_version
@@ -177,7 +181,8 @@ function _M.new(context, deps)
     local function serve(scheme)
         local config_version = state:stamp()
 
-        -- Find the host. $host is the hostname as nginx has normalized it, and $headgate_host is the Host header for the backend.
+        -- Find the host. $host is the hostname as nginx has normalized it. $headgate_host is the Host header for the backend, and starts
+        -- out as the client's Host header.
         local name = get("host") or ""
         local header = get("headgate_host")
         if header ~= name or name == "" then
@@ -191,6 +196,7 @@ function _M.new(context, deps)
         if is_catch_all_ingress and serve_health_check(host) then -- responds only to /healthz
             return
         end
+        -- Besides the index of the host's paths, host.paths holds the flags `passthrough` and `hsts`.
         if misdirected and host.paths.passthrough and misdirected(get, name) then
             return send_error(421, "misdirected")
         end
@@ -211,23 +217,29 @@ function _M.new(context, deps)
             var.headgate_log = "0"
         end
 
-        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as
-        -- /open and skipped the checks of /admin. So Gateway API hosts send the resolved path, unless they have only one route anyway.
+        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as /open
+        -- and skipped the checks of /admin. So a Gateway API host sends the resolved path to the backend, unless all its paths lead to one
+        -- route. An Ingress host does not, and relies on the test for ambiguous URLs below.
         if not is_plain_path then
             local is_gateway_api_host = host.listener
+            -- Passing string_view.of makes `get` return the raw URL without copying it.
             if is_gateway_api_host and not host.single_route and has_dot_segments(get("request_uri", string_view.of), path) then
                 string_view.pass_to_setter(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
             end
         end
 
         -- A URL is ambiguous if the backend might read it as another URL that needs other checks, such as "/admin;x" as "/admin".
-        -- guarded.lua searches for such readings. That is expensive, so first rule out the ordinary requests.
-        local matched_by_wildcard = host.name ~= name -- or by the catch-all host
+        -- guarded.lua searches for such readings. That is expensive, so it does so only if the hostname or the path looks suspicious.
+        --
+        -- A hostname is suspicious if it is not "plain": it has a final dot, or a delimiter such as "@". A configured hostname is always
+        -- plain, so the test is needed only if a wildcard or the catch-all host has matched.
+        local matched_by_wildcard = host.name ~= name
         local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
         if not maybe_ambiguous then
             local is_suspicious_path = not is_plain_path or guard_loose_paths
+            -- Even a plain path can become dangerous on a route with a rewrite or filters (needs_captures). For example, a rewrite of
+            -- "/files(.*)" to "/public/$1" would turn "/files.." into "/public/..".
             if not is_suspicious_path and route.needs_captures then
-                -- A rewrite of "/files(.*)" to "/public/$1" would turn the harmless "/files.." into "/public/..".
                 is_suspicious_path = path:find("..", 1, true)
             end
             -- ambiguity.has_stricter_path reports whether any other path of the host needs other checks than this route.
@@ -243,7 +255,8 @@ function _M.new(context, deps)
                 return
             end
         end
-        -- route.unavailable is set both for a route that rejects all requests, and for a route with checks or filters.
+        -- Despite its name, route.unavailable is also set for a working route that has checks or filters. guarded.lua tells such a route
+        -- apart from one that rejects all requests.
         local can_forward_directly = not (route.unavailable or maybe_ambiguous or host.has_login)
         if not can_forward_directly then
             return run_checks_and_forward(host, route, captures, path, scheme, config_version, maybe_ambiguous)

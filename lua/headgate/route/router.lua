@@ -1,8 +1,9 @@
 --- Builds virtual hosts from the daemon's JSON, and finds the route of a request. This module matches Ingress hosts itself,
 -- and delegates Gateway API hosts to matching.lua.
 --
--- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
--- match, the longest prefix, and then the regexes in order. User input is only compared or compiled as a regex, never run as code.
+-- To find the host, the router tries the exact name, then the wildcard for the first label (*.shop.test for www.shop.test), and then the
+-- catch-all host "". To find the route, it tries an exact path, the longest prefix, and then the regexes in order. User input is only
+-- compared or compiled as a regex, never run as code.
 --
 -- A host is an array of routes, and host.paths leads from a path to a position in that array. For example:
 --
@@ -12,8 +13,9 @@
 --       regex = { { "^/api/v[12]", 3 } },
 --   } }
 --
--- There is one exception to that order: the regex "/api/v[12]" is more specific than the prefix "/api", and "outranks" it. So "/api"
--- would not be in paths.prefix, but in paths.outrankable.prefix, which only wins if no such regex matches.
+-- There is one exception to that order: a regex that is more specific than a prefix "outranks" it. For example, the regex "/api/v[12]"
+-- outranks the prefix "/api", so it gets /api/v1, while the prefix keeps /api/docs. The daemon moves every prefix that some regex may
+-- outrank from paths.prefix to paths.outrankable.prefix. Those prefixes are tried last, together with the regexes.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -36,11 +38,11 @@ local mt = { __index = _M }
 local NONE = {}
 local SLASH = byte("/")
 local STAR = byte("*")
--- Clients control the hostnames, so the cache of lookups needs limits.
+-- The limits of the cache from hostnames to hosts. They are needed because clients choose the hostnames.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
--- The fields of a pushed route that requests read, beside its backends and source. This module copies and compares them, and
--- leaves the meaning of most of them to other modules.
+-- The fields of a route that are needed to serve requests, besides its backends and its metrics label. This module only copies and compares
+-- most of them. Other modules give them their meaning.
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
@@ -50,8 +52,8 @@ local FIELDS = {
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
--- route.unavailable is true for a route that rejects all requests. It has this value for a route that must first run access checks
--- or filters. One field covers both cases, so that a request for an ordinary route needs only one test.
+-- route.unavailable is nil for an ordinary route, and true for a route that rejects all requests. It is GUARDED for a route that must first
+-- run access checks or filters. One field covers both special cases, so that an ordinary request needs only one test.
 local GUARDED = "guarded"
 
 --- Return the real route from a route that the daemon has pushed. A route with an IP allow-list or with filters arrives wrapped, as in
@@ -59,16 +61,18 @@ local GUARDED = "guarded"
 local function unwrap_route(pushed)
     local route = pushed.guarded or pushed.stepped -- the wrapper's field is `stepped` if the route has filters
     if not route then
-        pushed.needs_captures = pushed.rewrite and true
+        pushed.needs_captures = pushed.rewrite and true -- a rewrite may use the capture groups of the path's regex
         return pushed
     end
-    local has_filters = route.steps
+    local has_filters = route.steps -- route.steps holds the settings of the route's filters
     route.unavailable = GUARDED
     route.source = pushed.source -- the Kubernetes object that defines the route
     route.needs_captures = (route.rewrite or has_filters) and true
-    route.made_by = has_filters and pushed.source -- filters need the object, so they get a copy that compact_route does not drop
+    -- compact_route drops `source` to save memory. Filters need it, so keep it for them under the name made_by.
+    route.made_by = has_filters and pushed.source
     if has_filters and route.redirect then
-        -- The request handler would send route.redirect at once, but some filters must run first. filters.lua sends route.to_https.
+        -- This is the redirect to HTTPS. The request handler would send route.redirect at once, but some filters must run first. So move it
+        -- to route.to_https, which filters.lua sends after those filters.
         route.to_https = route.redirect
         route.redirect = nil
     end
@@ -86,12 +90,12 @@ local function prepare(pushed)
     -- Summarize the route's access checks, so that they can be compared with the checks of other routes.
     route.checks = route.unavailable == GUARDED and checks.build(route) or nil
     if #(route.backends or NONE) > 1 then
-        route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights
+        route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights, for picking a backend
     end
     return route
 end
 
---- Keep only the fields that requests need, to save memory.
+--- Keep only the fields that requests need, to save memory. `name` is the name of the route's host.
 local function compact_route(name, decoded)
     local backends = decoded.backends or NONE
     local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
@@ -154,7 +158,7 @@ end
 
 --- Add the routes to a host without duplicates, because most paths of an Ingress lead to the same backend.
 -- Routes with redirects or rewrites are never merged, because those fields are tables, which compare by identity.
--- @treturn table the new position of each pushed route, by its number
+-- @treturn table maps a route's number, which is its index in decoded.routes, to its position in the host
 local function add_routes(host, decoded)
     local positions = {}
     for i, pushed in ipairs(decoded.routes) do
@@ -169,10 +173,11 @@ local function add_routes(host, decoded)
     return positions
 end
 
---- Make the paths of a decoded host point to the built routes.
--- @tparam function position_of takes a route's number in the JSON, and returns its position in the host. It is called once per path.
+--- In the JSON, each path holds a route's number, which is an index into decoded.routes. Replace each number by the position of the built
+-- route in the host. The two differ, because a host does not store its routes as the JSON lists them.
+-- @tparam function position_of takes a route's number, and returns its position. It is called once per path.
 local function renumber(decoded, position_of)
-    local outrankable = decoded.elder or NONE
+    local outrankable = decoded.elder or NONE -- "elder" is the JSON name of the paths that a regex may outrank
     for _, paths in ipairs({
         decoded.exact or NONE, decoded.prefix or NONE, outrankable.exact or NONE, outrankable.prefix or NONE,
     }) do
@@ -185,8 +190,8 @@ local function renumber(decoded, position_of)
     end
 end
 
---- Build host.paths. It also holds two flags of the host, hsts and passthrough, which take no extra memory there.
--- @tparam function build builds the fallback route, paths.rest, which handles requests that match no path
+--- Build host.paths. It also holds two flags of the host, hsts and passthrough, because they fit into this table without growing it.
+-- @tparam function build builds paths.rest, the fallback route for requests that match no path
 local function build_paths(decoded, build)
     local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
@@ -194,7 +199,8 @@ local function build_paths(decoded, build)
         index = regexes.index(decoded.regex), -- with many regexes, this skips those that cannot match
         passthrough = decoded.passthrough,
     }
-    -- LuaJIT sizes tables in powers of two. So `rest` is added only where needed: a ninth field above would double every host's table.
+    -- LuaJIT sizes tables in powers of two, so a ninth field in the constructor above would double the table of every host. That is why
+    -- `rest` is added separately, and only where it is needed.
     if decoded.rest then
         paths.rest = build(decoded.name, decoded.rest)
         paths.rest.rest = true -- marks the route as the fallback
@@ -202,7 +208,8 @@ local function build_paths(decoded, build)
     return paths
 end
 
--- Hosts with equal paths share one `paths` table. Most hosts have only "/", or were created from the same template.
+-- Hosts with equal paths share one `paths` table, even if their routes differ, because the table holds positions instead of routes. Sharing
+-- is common: most hosts have only "/", or were created from the same template.
 local paths_by_sharing_key = setmetatable({}, { __mode = "v" }) -- weak values, so that unused tables are collected
 -- Larger tables are not shared, because they are rarely equal.
 local MAX_SHARED_PATHS = 32
@@ -215,7 +222,8 @@ local function sharing_key(decoded)
     if decoded.regex or decoded.passthrough or fallback_has_filters then
         return nil
     end
-    -- The letters stand for the fallback route's Redirect, Exact paths, Prefixes, and Strict-Transport-Security.
+    -- Each part of the key starts with a letter: R for the fallback route's redirect, E for an exact path, P for a prefix, and S for
+    -- Strict-Transport-Security (hsts).
     local parts = {}
     local redirect = fallback_route.redirect
     if redirect then
@@ -223,7 +231,7 @@ local function sharing_key(decoded)
     end
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
         for path, position in pairs(paths) do
-            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path -- such as "P1:4:/api"
+            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path -- "P1:4:/api" is the prefix "/api", leading to route 1
             if #parts > MAX_SHARED_PATHS then
                 return nil
             end
@@ -268,7 +276,8 @@ function _M.build_whole_host(decoded)
     return host
 end
 
---- @tparam table deps has the fields that matching.new() needs, and:
+--- Create a router.
+-- @tparam table deps has the fields that matching.new() needs, and:
 --   hosts     the collection of pushed hosts
 --   re_find   works like ngx.re.find
 --   re_match  works like ngx.re.match
@@ -297,7 +306,8 @@ local function find_host_uncached(self, name, config_version)
     return self.hosts:get("", config_version)
 end
 
--- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
+-- Cache the host of a name. `found` is { host, config_version }. The cache has two generations, so that it can forget unused names cheaply:
+-- when `young` is full, it replaces `old`. A name that is found in `old` is cached in `young` again.
 local function cache_host(self, name, found)
     if self.young_count >= MAX_NAMES then
         self.old = self.young
@@ -343,7 +353,7 @@ function _M:host(name, config_version)
 end
 
 --- Return a router whose host() finds only the hosts of one Ingress class.
--- @tparam string|nil class nil for the hosts of the shared addresses
+-- @tparam string|nil class the name of a class that has IP addresses of its own; nil for all other hosts
 function _M:in_class(class)
     if not class then
         return self
@@ -372,8 +382,8 @@ function _M:closing(route, path, reading)
     return route.closings and deny_prefixes.find(self.gateway_api, route, path, reading)
 end
 
--- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
--- from ipairs.
+-- Find the longest prefix that matches whole segments of the path: "/api" matches "/api" and "/api/users", but not "/apiary".
+-- The loop is numeric, because LuaJIT compiles an early exit from such a loop, but not from ipairs.
 -- @treturn number|nil position of the route
 -- @treturn number|nil length of the prefix
 local function match_prefix(paths, path)
@@ -414,8 +424,10 @@ local function run_regex(self, host, regex, path)
     return nil, nil, err
 end
 
---- Report whether a regex outranks the prefix that matches the path. For that, the literal text at the start of the regex must be
--- longer than the prefix, not counting a trailing slash, and must match the path too.
+--- Report whether a regex outranks the prefix that matches the path. `literal` is the literal text at the start of the regex, such as
+-- "/api/v" for "/api/v[12]". The regex outranks the prefix if both of these hold:
+--   - The literal, without a trailing slash, is longer than the prefix.
+--   - The path starts with the literal.
 local function outranks_prefix(literal, prefix_length, path)
     local length_without_slash = #literal
     if byte(literal, length_without_slash) == SLASH then
@@ -424,7 +436,7 @@ local function outranks_prefix(literal, prefix_length, path)
     if length_without_slash <= prefix_length then
         return false
     end
-    -- For example, the literal "/api/" matches "/api/users", and also "/api" without the slash.
+    -- A path that equals the literal without its trailing slash also counts. For example, "/api/" accepts "/api/users" and "/api".
     local expected = literal
     if #path == length_without_slash then
         expected = sub(literal, 1, length_without_slash)
@@ -433,25 +445,26 @@ local function outranks_prefix(literal, prefix_length, path)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil prefix_length the length of the matching prefix in paths.outrankable, if any; a regex must outrank it
+-- @tparam number|nil prefix_length the length of the prefix in paths.outrankable that matches the path, if there is one. Only the regexes
+-- that outrank this prefix are run.
 -- @return as match()
 local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
     local index = paths.index
-    local search = index and regexes.begin(index, path)
+    local search = index and regexes.begin(index, path) -- starts a search for the regexes that may match
     local literal_prefixes = prefix_length and paths.outrankable.under -- for each regex, its literal start, such as "/api/v"
-    local lower_path = literal_prefixes and path:lower()
+    local lower_path = literal_prefixes and path:lower() -- the regexes ignore case
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
         -- Without an index, try every regex. With one, ask it for the next regex that may match.
-        local position = i
+        local regex_number = i
         if index then
-            position = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
+            regex_number = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
         end
-        if not position then
+        if not regex_number then
             return nil
         end
-        if not literal_prefixes or outranks_prefix(literal_prefixes[position], prefix_length, lower_path) then
-            local route, captures, err, regex = run_regex(self, host, paths.regex[position], path)
+        if not literal_prefixes or outranks_prefix(literal_prefixes[regex_number], prefix_length, lower_path) then
+            local route, captures, err, regex = run_regex(self, host, paths.regex[regex_number], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
                 return route, captures, err, regex
@@ -460,7 +473,8 @@ local function match_regex(self, host, path, prefix_length)
     end
 end
 
---- Match on a host with prefixes that a regex may outrank (paths.outrankable).
+--- Finish the match on a host that has paths.outrankable, after nothing in paths.exact and paths.prefix has matched. paths.outrankable has
+-- the same fields exact, prefix and lengths as `paths`.
 local function match_outrankable(self, host, path)
     local outrankable = host.paths.outrankable
     local position = outrankable.exact and look_up(outrankable.exact, path)
@@ -492,10 +506,11 @@ function _M:match(host, path)
     if not position and paths.lengths then
         position = match_prefix(paths, path)
     end
+    -- A match in paths.prefix is final. No regex outranks it, and a matching prefix in paths.outrankable can only be shorter.
     if position then
         return host[position]
     end
-    if paths.rules then
+    if paths.rules then -- only Gateway API hosts have rules
         return self.gateway_api:match(host, path)
     end
     if paths.outrankable then

@@ -9,8 +9,8 @@
 -- For example, a counter holds the requests in flight to one endpoint. If one worker calls set(counter, 3) and another calls
 -- set(counter, 2), then sum(counter) returns 5 in every worker.
 --
--- The memory is like a matrix with a row for each counter, and a column ("slot") for each worker. It is cut into "banks" of 256
--- columns, which are spread over two memory mappings:
+-- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
+-- worker claims one when it starts. The matrix is cut into nine "banks" of 256 slots, which are spread over two memory mappings:
 --
 --   base mapping       a header | for each counter, the time of its last find() | bank 0
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
@@ -38,20 +38,23 @@ local COUNTERS = 32768
 -- A bank is an array of 32-bit parts: first the 256 parts of counter 0, then those of counter 1, and so on.
 local PARTS_PER_BANK = COUNTERS * SLOTS_PER_BANK
 local RECORD_BYTES = 128
--- The dict keys for the mappings' addresses. Each key describes the layout, because another release may use a different layout.
+-- The dict keys under which the mappings' addresses are stored. The numbers in a key describe the memory layout, so that a release with
+-- another layout does not find this mapping and misread it.
 local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1/2048/32768"
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
 -- Older releases read these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
--- The indexes of the header's 32-bit fields. Three of them belong to other modules, which keep them here to read them without a lock.
+-- The indexes of the header's 32-bit fields, as in self.head[LOSSES]. EJECTION_EVENTS, CONFIG_VERSION and LOAD_NUMBER have nothing to do
+-- with counters. Other modules keep these values in the header, so that they can read them without a lock.
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
 local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
 local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
 local LOSSES = 3 -- changes when the counts of a dead worker are cleared
 local LOAD_NUMBER = 4 -- the sequence number of the active nginx.conf
 local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension mapping were ever in use
-local HEAD_FIELDS = 16
+local HEAD_FIELDS = 16 -- the size of the header; the remaining fields are unused here
 local UINT32_RANGE = 2 ^ 32
+-- The sizes of the two mappings that are drawn above. A header field, a time and a part each have 4 bytes.
 local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + PARTS_PER_BANK)
 local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * PARTS_PER_BANK * (BANKS - 1)
 local KEY_TTL_SECONDS = 600
@@ -62,7 +65,7 @@ local MAX_REUSE_CANDIDATES = 64
 -- The TTL of the keys that act as locks while a worker clears a dead worker's slot or reuses an expired counter.
 local LOCK_SECONDS = 10
 
---- Return the mapping whose address is stored under `key`. It exists after a reload, and is created otherwise.
+--- Return the mapping whose address is stored under `key`. After a reload, the mapping already exists. At the first start, it is created.
 local function find_or_create_mapping(lossless_dict, key, bytes)
     local address = lossless_dict:get(key)
     if not address then
@@ -112,7 +115,8 @@ function _M.open(deps)
     }, mt)
 end
 
---- Return a pointer to the parts of a slot. The slot's part of a counter is at the index counter * SLOTS_PER_BANK.
+--- Return a pointer to a slot's part of counter 0. Counters are SLOTS_PER_BANK parts apart within a bank, so the slot's part of any counter
+-- is pointer[counter * SLOTS_PER_BANK].
 local function parts_of(self, slot)
     return self.banks[math.floor(slot / SLOTS_PER_BANK)] + slot % SLOTS_PER_BANK
 end
@@ -130,6 +134,7 @@ local function clear_slot(self, slot)
 end
 
 --- Clear the slot of a dead worker. If several workers try at once, only one of them does it and returns true.
+-- `owner` is the PID of the dead worker, and `pid` is the PID of this worker.
 local function try_clear_slot(self, slot, owner, pid)
     local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, LOCK_SECONDS)
     if not won_lock then
@@ -164,8 +169,9 @@ local function take_free_slot(self)
     return false
 end
 
---- Raise the number of used slots, so that sums include a slot.
--- @treturn boolean true if the number had to be raised
+--- sum() adds up only the slots that were ever in use. The header has that number of slots for each of the two mappings. Raise both numbers
+-- as far as needed to include `slot`. For example, slot 300 needs all 256 slots of the base mapping, and 45 of the extension mapping.
+-- @treturn boolean true if either number had to be raised
 local function include_slot(self, slot)
     local in_base = math.min(slot + 1, SLOTS_PER_BANK)
     local in_extension = slot + 1 - in_base
@@ -191,8 +197,9 @@ function _M:ensure_slot()
             return false
         end
     end
-    -- No lock protects the number of used slots. Suppose that the workers with the slots 3 and 4 start together: the second writes 5,
-    -- the first overwrites that with 4, and sums would miss slot 4. So after each write, also include the higher slots that have an owner.
+    -- No lock protects the number of used slots, so a worker may lower it by accident. Suppose that the workers with the slots 3 and 4
+    -- start together. The worker with slot 4 writes 5, and the worker with slot 3 overwrites that with 4, so sums would miss slot 4. So
+    -- after each write, a worker looks for higher slots that have an owner, and includes them too. The loop ends once no write is needed.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do
@@ -207,7 +214,7 @@ function _M:slots()
     return self.head[USED_BASE_SLOTS] + self.head[USED_EXTENSION_SLOTS]
 end
 
---- Clear and give back the slots of workers that died.
+--- Clear and release the slots of workers that died. `pid` and `alive` are the same as for claim().
 function _M:reap(pid, alive)
     for slot = 0, math.max(self:slots(), SLOTS_PER_BANK) - 1 do
         local owner = self.lossless_dict:get("slot/" .. slot)
@@ -252,7 +259,7 @@ end
 --- Return the value of a counter: the sum of the parts of all workers.
 function _M:sum(counter)
     local sum = sum_of_bank(self.banks[0], counter, self.head[USED_BASE_SLOTS])
-    local extension_slots = self.head[USED_EXTENSION_SLOTS]
+    local extension_slots = self.head[USED_EXTENSION_SLOTS] -- the used slots of banks 1 to 8 that have not been added yet
     for bank = 1, math.ceil(extension_slots / SLOTS_PER_BANK) do
         sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, SLOTS_PER_BANK))
         extension_slots = extension_slots - SLOTS_PER_BANK
@@ -274,7 +281,7 @@ end
 --- A memory barrier: makes this worker's writes visible before it reads those of other workers. Without it, two workers that
 -- increment at the same time may each miss the other's write. Taking the lock of a shared dict is the only barrier available in Lua.
 function _M:fence()
-    return self.lossless_dict:get(ALLOCATED_COUNT_KEY)
+    return self.lossless_dict:get(ALLOCATED_COUNT_KEY) -- any key would do; get() takes the dict's lock
 end
 
 --- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
@@ -309,7 +316,7 @@ end
 
 --- Find the counter of a key, or give it one. Call it again within ten minutes to keep it.
 -- @tparam string key
--- @treturn number|nil nil when no counter is free
+-- @treturn number|nil nil when no counter is free, or when the key has no counter yet and this worker has no slot
 function _M:find(key)
     local name = COUNTER_KEY_PREFIX .. key
     local now = math.floor(self.now())
@@ -358,7 +365,7 @@ function _M:set_load(number)
     self.head[LOAD_NUMBER] = math.max(self.head[LOAD_NUMBER], number)
 end
 
---- Return the low 32 bits of the last published stamp, a number that changes with the pushed state (see state.lua).
+--- Return the low 32 bits of the "stamp", which is the version of the configuration that the daemon has pushed (see state.lua).
 function _M:stamp()
     return self.head[CONFIG_VERSION]
 end

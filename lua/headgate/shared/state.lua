@@ -3,9 +3,9 @@
 -- Each object has two entries in a shared dict. For example, the pointer "host/shop.test" holds the hash "3fa9...", and the entry
 -- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
--- Reading a shared dict takes a lock, so requests avoid it. They compare the stamp, a version number of the whole configuration. While
--- the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp's low 32 bits are published in
--- lock-free shared memory for this comparison.
+-- Reading a shared dict takes a lock, so requests avoid it. Instead, they check the "stamp", a version number of the whole configuration.
+-- The stamp is the revision of the last push plus the number of deletes so far. While it stays the same, no pointer has changed, and the
+-- cached objects are current. For this check, the stamp's low 32 bits are published in lock-free shared memory.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -18,14 +18,15 @@ local sub = string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- A collection is the part of the cache for one kind of objects; see _M:kind().
+-- A collection is the part of the cache for one kind of objects; see _M:kind(). In the local functions below, as in the methods of
+-- `collection`, the parameter `self` is a collection.
 local collection = {}
 local collection_mt = { __index = collection }
 
 local UINT32_RANGE = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local HASH_DIGITS = 13
-local SWEPT_PER_YIELD = 250
+local SWEPT_PER_YIELD = 250 -- sweep() lets requests run after each this many objects
 local MAX_READ_ATTEMPTS = 3
 -- peek() keeps an object in the cache if its value has more list entries than this, such as a host with many routes.
 local LARGE_OBJECT_ENTRIES = 16
@@ -52,21 +53,21 @@ end
 
 --- Create the collection that caches one kind of objects.
 -- @tparam string kind "host", "upstream", …
--- @tparam function build build(decoded, name, previous) gives the value that the worker keeps, or
---   nil, err; previous is the value that it replaces, or nil
+-- @tparam function build build(decoded, name, previous) turns the decoded JSON into the value that the worker keeps, or returns nil and
+--   an error. `previous` is the value of the object's previous version, or nil.
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- Each property of the objects has its own table, by object name. A request then needs only one lookup, in `fresh_values`. A record
-    -- for each object would be more usual, but would cost two more CPU cache misses.
+    -- One record for each object would be more usual than the parallel tables below, which are all keyed by object name. But a request
+    -- needs only fresh_values[name], and going through a record would cost two more CPU cache misses.
     local objects = setmetatable({
         state = self,
         prefix = kind .. "/",
         build = build,
         values = {}, -- the last value that was built, or false if no version of the object was ever usable
         hashes = {}, -- the hash of the body from which that value was built
-        fresh_values = {}, -- the part of `values` that is known to be current at `stamp`
-        stamp = 0,
-        deleted_values = {}, -- the last values of deleted objects
+        fresh_values = {}, -- the entries of `values` that have been checked against their pointers since the stamp last changed
+        stamp = 0, -- the stamp for which fresh_values is valid
+        deleted_values = {}, -- the last values of deleted objects; see collection:last()
     }, collection_mt)
     self.collections[#self.collections + 1] = objects
     return objects
@@ -78,7 +79,7 @@ function _M:decoded()
     return self.decoded_count
 end
 
---- A number that grows with each commit and each delete; 0 before the first push.
+--- Return the stamp, a number that grows with each commit and each delete. It is 0 before the first push.
 function _M:stamp()
     -- Shared memory holds only the low 32 bits of the stamp. While they are unchanged, the dict need not be read.
     if self.counters:stamp() == self.stamp_low_bits then
@@ -88,7 +89,7 @@ function _M:stamp()
     return self.cached_stamp
 end
 
---- The committed revision; 0 before the first push.
+--- Return the revision of the last push that was committed. It is 0 before the first push.
 function _M:committed()
     self:stamp() -- refreshes cached_revision if the stamp has changed
     return self.cached_revision
@@ -102,13 +103,14 @@ local function read_stamp(meta)
 end
 
 --- Read the stamp from the dict, publish it to the other workers, and return the committed revision. Call this after a commit or delete.
--- Also call it before reporting the state of all workers, because a worker may have been killed between its commit and its refresh().
+-- Also call it before reporting the state of all workers: a worker may have been killed after its commit but before its refresh(), and the
+-- new stamp would then never be published.
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
     local published, revision
     repeat
-        if counters:stamp() ~= stamp % UINT32_RANGE then
+        if counters:stamp() ~= stamp % UINT32_RANGE then -- compares the low 32 bits
             counters:set_stamp(stamp)
         end
         -- Two workers can race: this worker reads 5, another worker commits and publishes 6, and then this worker overwrites the 6 with
@@ -121,7 +123,7 @@ function _M:refresh()
     if revision ~= self.cached_revision then
         self.cached_revision = revision
         self.report.revision = revision
-        self.report:write()
+        self.report:write() -- tells the daemon that this worker has the new revision
     end
     return revision
 end
@@ -135,8 +137,8 @@ local MAX_RETAINED_BYTES = 65536
 --- Read a body as a Lua string, and append eight whitespace characters that differ from call to call.
 --
 -- The reason is that LuaJIT keeps all strings in a hash table, and hashes only a few bytes of a long string. The bodies of similar hosts
--- would all get the same hash, which makes that table slow. The last eight bytes are always hashed, and JSON ignores trailing whitespace.
--- So a counter is appended in base 4, with one of JSON's four whitespace characters for each digit.
+-- would all get the same hash, which makes that table slow. The last eight bytes of a string are always hashed, and JSON ignores trailing
+-- whitespace. So we append a counter in base 4, and write each digit as one of JSON's four whitespace characters.
 local function read_padded_body(dict, hash)
     body_buffer:reset()
     local found = dict_bytes.append(dict, "body/" .. hash, body_buffer) -- copies the dict's value into the buffer
@@ -155,10 +157,10 @@ local function read_padded_body(dict, hash)
     return body
 end
 
---- Read the body that a pointer names. A push may have removed that body since the caller read the pointer. In that case, read the
--- pointer again.
--- @treturn string|nil the body
--- @treturn string|nil the hash that the pointer has now; nil if the object was deleted
+--- Read the body that a pointer names. `hash` is the value that the caller has read from the pointer. A push may have replaced the object
+-- since then, and removed that body. In that case, read the pointer again, and retry.
+-- @treturn string|nil the body; nil if the object was deleted, or if all attempts have failed
+-- @treturn string|nil the pointer's latest hash; nil if the object was deleted
 local function read_body(dict, pointer, hash)
     for _ = 1, MAX_READ_ATTEMPTS do
         local body = read_padded_body(dict, hash)
@@ -187,7 +189,7 @@ local function build_value(self, body, name, previous)
     return value, build_err
 end
 
---- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
+--- Shorten a hash to a number, to save memory: 30,000 hashes as strings take 2 MiB in a worker. The number has 52 bits, which is enough to
 -- tell the versions of one object apart. A hash that is not hexadecimal stays a string.
 local function shorten_hash(hash)
     return tonumber(sub(hash, 1, HASH_DIGITS), 16) or hash
@@ -214,7 +216,7 @@ end
 -- If the new version is unusable, the previous value stays in use.
 local function load(self, name, stamp)
     if self.stamp ~= stamp then
-        clear(self.fresh_values)
+        clear(self.fresh_values) -- the configuration has changed, so each cached value must be checked again
         self.stamp = stamp
     end
     local state = self.state
@@ -229,9 +231,9 @@ local function load(self, name, stamp)
         return cache_value(self, name, self.values[name])
     end
     -- The object is new to this worker, or it has changed.
-    local previous_value = self.values[name] or nil
+    local previous_value = self.values[name] or nil -- turns false into nil
     local body, body_hash = read_body(state.dict, pointer, hash)
-    if not body_hash then
+    if not body_hash then -- a push has just deleted it
         note_deleted(self, name)
         return nil
     end
@@ -242,8 +244,8 @@ local function load(self, name, stamp)
         err = "its body is missing"
     end
     if value == nil then
-        -- A body can refer to other data in the dict. If a push has just replaced the object, that data may be gone. The failure is
-        -- then no real error, so start again with the new version.
+        -- The build function may read further entries of the dict that belong to this version of the object. If a push has just replaced
+        -- the object, those entries may be gone. The failure is then no real error, so start again with the new version.
         local was_replaced = body and state.dict:get(pointer) ~= body_hash
         if was_replaced then
             return load(self, name, stamp)
@@ -282,9 +284,11 @@ function collection:get_if_cached(name, stamp)
     return self.stamp == stamp and self.fresh_values[name] or nil
 end
 
---- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill
--- the worker's memory with objects that no request needs. Large objects are cached anyway: the cleanup of the metrics asks for a host
--- once for each of its routes, and would otherwise decode a host with 1,000 routes 1,000 times.
+--- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill the
+-- worker's memory with objects that no request needs.
+--
+-- Large objects are an exception, and stay in the cache. For example, the job that removes outdated metrics asks for a host once for each
+-- of its routes. It would otherwise decode a host with 1,000 routes 1,000 times.
 -- @tparam string name of an object whose value is a table
 -- @tparam number stamp as for get
 -- @treturn table|nil

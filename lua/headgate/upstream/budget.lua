@@ -1,18 +1,19 @@
---- The retry budget of an upstream. It limits retries to a share of the requests, plus a minimum
--- per second, so that they cannot multiply an overload. With the default of 20 %, each request
--- earns a credit of 0.2, and each retry costs 1.
+--- The retry budget of an upstream. It limits retries, so that they cannot multiply an overload. A retry is paid from one of two sources:
+--   - The credit. With the default budget of 20 %, each request earns a credit of 0.2, and each retry costs 1.
+--   - The minimum: a few retries per second (3 by default) that are allowed even if there is no credit.
 --
 -- A retry takes two steps, because nginx must know before a try whether another try may follow:
 --   1. Before the try, the budget promises a retry: began() does so for a request's first try, and promise() for later tries.
 --   2. If the try fails, spend() pays for the retry.
 --
 -- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
--- timeout. They would all be promised the same few retries. So while more tries fail than the budget covers, each promise reserves its
--- expected cost. For example, if half of the recent promises led to a retry, each new promise reserves a credit of 0.5.
+-- timeout. None of them has paid yet, so a credit for just one retry would get all of them a promise. To prevent that, a promise reserves
+-- its expected cost whenever the failure rate is above the budget's percentage. For example, if half of the recent promises led to a retry,
+-- each new promise reserves a credit of 0.5.
 --
--- All workers use one account in shared memory. They update it without a lock, so an update is lost now and then. The error does not
--- add up, because the credit is capped every second. While nothing is retried, the account is inactive: every request is promised
--- a retry, and each worker only counts its own requests.
+-- The credit and the counts are kept in an "account" in shared memory. All workers update it without a lock, so an update is lost now and
+-- then. The error does not add up, because the credit is capped every second. While nothing is retried, the account is inactive: every
+-- request is promised a retry, and each worker counts its requests privately, without writing to the account.
 local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
@@ -40,11 +41,12 @@ local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
 -- The account becomes inactive when its count of recent retries has decayed below this value.
 local NEGLIGIBLE_RETRIES = 0.01
--- The failure rate is estimated from at least this many promises, so that one failure is not 100 %.
+-- The failure rate is the recent retries divided by the recent promises. The divisor is at least MIN_SAMPLE, so that one promise followed
+-- by one retry counts as 10 %, and not as 100 %.
 local MIN_SAMPLE = 10
 
---- Shared state is normally keyed by upstream and peer address, as in "shop/web/80|10.0.0.1:8080". The budget belongs to no peer,
--- so this name takes the place of the address: "shop/web/80|retries".
+--- The budget's name in shared memory. The shared state of an endpoint has a key such as "shop/web/80|10.0.0.1:8080". The budget
+-- belongs to the whole upstream, so this name takes the place of the endpoint's address: "shop/web/80|retries".
 _M.NAME = "retries"
 
 --- Create the budget of an upstream.
@@ -64,7 +66,7 @@ function _M.new(deps, id, requests, since)
     return self
 end
 
---- Keep the account in a shared record. Until then, this worker has an account of its own.
+--- Keep the account in `record`, a pointer to shared memory. Until this is called, the worker has an account of its own.
 function _M:share(record)
     self.account = ffi.cast(ACCOUNT_POINTER, record)
 end
@@ -92,7 +94,8 @@ local function begin_second(self, second)
         account.reserved_credit = 0
         account.active = false
     end
-    -- Carry over no more credit than the last second has earned. A quiet upstream may still save up for one retry.
+    -- Carry over no more credit than the last second has earned. But always allow a credit of 1, so that an upstream with little
+    -- traffic can save up for one retry.
     local earned = account.active and self.credit_per_request * account.requests or 0
     account.free_credit = min(account.free_credit, max(1, earned))
     account.requests = 0
@@ -106,8 +109,9 @@ local function earn(self, requests)
     account.free_credit = account.free_credit + self.credit_per_request * requests
 end
 
---- Move the account to the current second, and report the requests that this worker has counted while the account was inactive.
--- Credit cannot be saved up for long, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100 requests.
+--- Move the account to the current second, and add the requests that this worker has counted privately while the account was inactive. The
+-- account keeps only about one second's worth of credit, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100
+-- requests.
 local function catch_up(self)
     local account = self.account
     local now = self.deps.now()
@@ -143,12 +147,13 @@ function _M:promise()
     if self.unlimited or not account.active then
         return true
     end
-    -- The expected cost of a promise is the probability that it leads to a retry. While each request earns at least that much,
-    -- the credit cannot run out, and nothing is reserved.
+    -- The expected cost of a promise is the probability that it leads to a retry. Reserve that cost only if it exceeds what a request
+    -- earns. For example, with a budget of 20 %, a failure rate of 0.1 reserves nothing, because the credit grows faster than retries use
+    -- it up. A failure rate of 0.5 reserves 0.5.
     local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
     local cost = failure_rate > self.credit_per_request and failure_rate or 0
-    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was promised from the
-    -- minimum and then made is in both minimum_reserved and minimum_spent, so the larger count is used instead of their sum.
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was first promised and then
+    -- made counts in both minimum_reserved and minimum_spent. So the used part of the minimum is the larger of the two, and not their sum.
     if account.free_credit >= 1 then
         account.free_credit = account.free_credit - cost
         account.reserved_credit = account.reserved_credit + cost
@@ -167,7 +172,7 @@ local function spend_minimum(self)
     local account = self.account
     local key = "retry/" .. self.id .. "/" .. account.second
     local ttl_seconds = 2
-    -- tally() increments the key. It returns nil if the dict is full.
+    -- tally() increments the key, and returns the new count. It returns nil if the dict is full.
     local spent = tally(self.deps.dict, key, ttl_seconds) or account.minimum_spent + 1
     account.minimum_spent = spent
     return spent <= self.minimum_per_second

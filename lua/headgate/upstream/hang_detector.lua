@@ -5,8 +5,12 @@
 -- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
 -- is ejected if another peer of the upstream responds to the same probe.
 --
--- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at first (peer.silence is PAUSED), and
--- loses them only later (HUNG). It returns as soon as it responds to a probe. peer.silence is nil unless this module has ejected it.
+-- The peer may only be pausing, for example for a garbage collection. So its ejection has two stages, which peer.silence records. At first
+-- the peer is PAUSED, and still gets the requests of its sticky sessions. Later it is HUNG, and gets no requests. The peer returns as soon
+-- as it responds to a probe.
+--
+-- A peer can also be ejected for a different reason: too many failed requests. Both kinds of ejection set peer.ejected_until, but only
+-- this module's kind sets peer.silence.
 --
 -- A probe is one request. A "check" of a suspect consists of its probe and the probes of the peers that it is compared with.
 -- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
@@ -22,11 +26,11 @@ local mt = { __index = _M }
 
 -- All workers together check a suspect once in each period of this length.
 local INTERVAL_SECONDS = 2
--- A check has three stages: the suspect is probed alone, then other peers are probed as well, and
--- then the suspect gets extra time. So it must be at least twice as slow as another peer.
+-- A check has three steps: the suspect is probed alone, then other peers are probed as well, and then the suspect gets extra time. The
+-- other peers thus have 1 s to respond, and the suspect has 2 s in total. So a suspect is ejected only if it is at least twice as slow.
 local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
 local COMPARED_PEERS = 3
--- A peer that was ejected after failures is checked only this long before its ejection ends.
+-- A peer that is ejected for failed requests is not checked until this many seconds before that ejection ends.
 local RECHECK_SECONDS = 5
 -- Each failed check keeps the peer out for this long. The next check follows in about 3 s.
 local EJECT_SECONDS = 10
@@ -34,7 +38,7 @@ local EJECT_SECONDS = 10
 local KEEP_SESSIONS_SECONDS = 30
 -- How long the circuit breaker may rely on the result of a check.
 local VERDICT_SECONDS = 5
--- Checks that run at the same time in one worker. Each takes a timer and a few connections.
+-- The limits for checks that run at the same time in one worker. Each running check takes one timer and a few connections.
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 -- A timer starts no further check once it has run for this long.
 local TIMER_BUDGET_SECONDS = 1
@@ -54,7 +58,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Return the pending checks of one upstream. A probe's "target" is the protocol and Host of the request that raised the suspicion.
+--- Return the "work" of one upstream: its pending checks. A "target" holds the protocol and the Host header with which to probe a peer.
+-- They are taken from the request that made the peer a suspect.
 local function work_of(self, runtime)
     local work = self.work_by_runtime[runtime]
     if not work then
@@ -112,7 +117,7 @@ end
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
 -- is not probed: it may be merely busy, and it gets no further requests anyway.
 local function send_within_limits(self, runtime, peer, target)
-    if not runtime.has_concurrency_limit then -- the upstream has no concurrency limit
+    if not runtime.has_concurrency_limit then
         return self.send(peer.address, target)
     end
     local result = "skipped"
@@ -133,8 +138,8 @@ local function probe_others(self, runtime, suspect, target)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
-            -- Compare only with peers that get traffic. A peer gets none if it is blocked, for example by its concurrency limit,
-            -- or if its upstream spans several clusters and its own cluster has the weight 0.
+            -- Compare only with peers that get traffic. A peer gets none if it is ejected, or if it is blocked, for example by its
+            -- concurrency limit. If the upstream spans several clusters, a peer also gets none while its cluster has the weight 0.
             local in_use = not peer.cluster or peer.cluster.in_use
             local gets_traffic = in_use and not peer.blocked and not peer.ejected_until
             if peer ~= suspect and gets_traffic then
@@ -155,7 +160,7 @@ local function probe_others(self, runtime, suspect, target)
     return outcome
 end
 
---- Run the three stages of a check.
+--- Run the three steps of a check.
 -- @treturn string "responded"; "timeout" if the peer hangs; "failed" or "skipped" if the probe did not reach the peer
 -- @treturn boolean|nil whether another peer has responded to the same probe
 local function probe_suspect(self, runtime, peer, target)
@@ -163,16 +168,16 @@ local function probe_suspect(self, runtime, peer, target)
     local result
     self.ngx.thread.spawn(function()
         result = send_within_limits(self, runtime, peer, target)
-        -- A timeout is not signalled, so that the check goes through all stages, as if the probe were still waiting.
+        -- Do not signal a timeout. The waits below must then all run to their end, so that the suspect is compared with other peers.
         if result ~= "timeout" then
             probe_done:post(1)
         end
     end)
-    -- Stage 1: the suspect alone. wait() returns true if its probe has ended in time.
+    -- Step 1: the suspect alone. wait() returns true if its probe has ended in time.
     if probe_done:wait(ALONE_SECONDS) then
         return result
     end
-    -- Stage 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
+    -- Step 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
     local ejections = self.registry.ejections
     local watched_since = self.registry.now()
     ejections:watch(key_of(runtime, peer))
@@ -183,7 +188,7 @@ local function probe_suspect(self, runtime, peer, target)
     if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
-    -- Stage 3: extra time for the suspect. Read the others' result first, so that the suspect is only blamed if it is clearly slower.
+    -- Step 3: extra time for the suspect. Read the others' result before that wait, so that they do not get the extra time too.
     local other_responded = others and others.responded
     if probe_done:wait(EXTRA_SECONDS) then
         return result
@@ -192,18 +197,20 @@ local function probe_suspect(self, runtime, peer, target)
     return served_a_client and "responded" or "timeout", other_responded
 end
 
---- Eject a peer that has failed a check, or keep it out for longer.
+--- Eject a peer that has failed a check, or keep it out for longer. runtime:set_silence(peer, ejected_until, stage) applies the ejection in
+-- all workers.
 local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
     local ejected_until = registry.now() + EJECT_SECONDS
     if peer.ejected_until then
-        -- The peer is already ejected. It keeps its sticky sessions only until it has been silent for KEEP_SESSIONS_SECONDS.
+        -- The peer is already ejected, so extend the ejection. A PAUSED peer becomes HUNG after KEEP_SESSIONS_SECONDS. A peer that was
+        -- ejected for failed requests becomes HUNG at once.
         local paused = peer.silence == PAUSED
             and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
         runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), paused and PAUSED or HUNG)
         return
     end
-    registry.ejections:begin_silence(key)
+    registry.ejections:begin_silence(key) -- starts the time that silent_for() reports
     runtime:set_silence(peer, ejected_until, PAUSED)
     runtime:count_event("ejections") -- for the metrics
     registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
@@ -230,7 +237,7 @@ local function check_suspect(self, runtime, work, peer, target)
     local result, other_responded = probe_suspect(self, runtime, peer, target)
     runtime:sync_health() -- applies the ejections that other workers have published during the probe
     if result == "timeout" then
-        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS)
+        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS) -- for is_hung()
         if other_responded and not peer.gone then
             eject_or_extend(registry, runtime, peer)
         end
@@ -238,17 +245,18 @@ local function check_suspect(self, runtime, work, peer, target)
         registry.dict:delete("hung/" .. key)
     end
     if result == "responded" and peer.silence then
-        -- The peer has recovered. Reset its failures, let its ejection end now, and apply that end in this worker.
+        -- The peer has recovered. Reset its failures, and move the end of its ejection to the current time. sync_health() then sees that
+        -- the ejection is over, and clears peer.silence.
         registry.ejections:record_success(key)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()
     end
-    -- While the peer is ejected for hanging, tick() schedules further checks.
+    -- If the peer is still ejected for hanging, keep its target, so that tick() schedules further checks. Otherwise this stores nil.
     work.target_by_ejected_peer[peer] = peer.silence and target
 end
 
---- A timer that checks suspects of one upstream. It ends after a check that took long, so that an
--- upstream with many hung peers cannot keep the timers from the other upstreams. The unused first argument is nginx's `premature`.
+--- The timer callback that checks the suspects of one upstream. The unused first argument is nginx's `premature`.
+-- It stops after TIMER_BUDGET_SECONDS, so that an upstream with many hung peers cannot occupy the timers that other upstreams need.
 local function run_checks(_, self, runtime, work)
     local deadline = self.registry.now() + TIMER_BUDGET_SECONDS
     while #work.queue > 0 and self.registry.now() < deadline and not self.ngx.worker.exiting() do

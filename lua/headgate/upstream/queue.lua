@@ -1,10 +1,12 @@
 --- The request queue of one upstream: first come, first served, across all workers.
 --
--- A waiting request draws a ticket number from a shared dict and stays in a list of its own worker.
--- Each worker publishes the length of that list and its oldest ticket in shared counters, from
--- which every worker can estimate how many requests are ahead of its own. If a worker dies, its
--- counters are cleared, and so its requests leave the queue.
-local increment = require "headgate.shared.tally"
+-- A waiting request draws a ticket number from a shared dict, and stays in a list of its own worker. Each worker publishes the length of
+-- its list and its oldest ticket in shared counters. From these, every worker can estimate how many requests are ahead of its own.
+-- If a worker dies, its counters are cleared, and so its requests leave the queue.
+--
+-- A worker can also be stuck without dying. Its oldest ticket must then not block everyone else, so the other workers mark that ticket as
+-- "stalled" and overtake it; see yield_to().
+local increment = require "headgate.shared.tally" -- increment(dict, key) adds 1 to a number in a shared dict, and returns the result
 
 local max, min = math.max, math.min
 
@@ -64,7 +66,7 @@ function _M:join(limit, deadline)
     if self:total() >= limit then
         return nil
     end
-    -- Count first and check again, because another worker may be adding a request right now.
+    -- Another worker may be adding a request at the same moment. So publish the new length first, and then check the limit again.
     publish(self, self.length, self.length.value + 1)
     self.deps.counters:fence() -- a memory barrier, so that other workers see the new length
     if self:total() > limit then
@@ -89,7 +91,7 @@ function _M:join(limit, deadline)
     return waiter
 end
 
---- Make the oldest request of this worker check whether it may go on.
+--- Wake the oldest request of this worker, so that it checks whether it is its turn.
 function _M:wake()
     if self.first then
         self.first.semaphore:post(1)
@@ -113,10 +115,10 @@ function _M:remove(waiter)
     publish(self, self.length, self.length.value - 1)
 end
 
---- Estimate how many requests of other workers are ahead of this worker's oldest request. Two upper bounds are known, and the result is
--- the smaller one. For example, this worker's oldest ticket is 10, and another worker has five requests, starting with ticket 7:
---   - At most five requests are ahead, because the workers with an older ticket have no more.
---   - At most three are ahead, because only the tickets 7, 8 and 9 come before 10.
+--- Estimate how many requests of other workers are ahead of this worker's oldest request. There are two upper bounds, and the result is
+-- the smaller one. For example, this worker's oldest ticket is 10, and the only other worker has five requests, starting with ticket 7:
+--   - At most five requests are ahead, because only five wait in workers that have an older ticket (requests_in_older_workers).
+--   - At most three are ahead, because only the tickets 7, 8 and 9 come before 10 (widest_gap).
 -- @treturn number the estimate; it is 0 if this worker has the oldest request of all
 -- @treturn number|nil the oldest ticket that is ahead
 function _M:ahead()
@@ -126,13 +128,14 @@ function _M:ahead()
     end
     local requests_in_older_workers, widest_gap = 0, 0
     local oldest_ticket, still_stalled_ticket
-    -- Each slot of a shared counter holds the value of one worker.
+    -- A shared counter has one slot for each worker, and part() reads the value of one slot.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
+        -- gap is the number of tickets by which that worker's oldest request is ahead of ours. It is 0 if none of its requests wait.
         local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
         if gap > 0 then -- that worker has an older ticket than this worker
-            -- self.stalled_ticket has missed its turn (see the next function). A worker that still holds that ticket, or an even older
-            -- one, is stuck, and its requests are not waited for.
+            -- That worker is stuck if its oldest ticket is still the stalled one, or an even older one. Its requests then do not count as
+            -- being ahead.
             local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
             if is_stuck then
                 still_stalled_ticket = self.stalled_ticket
@@ -145,13 +148,14 @@ function _M:ahead()
             end
         end
     end
-    self.stalled_ticket = still_stalled_ticket -- nil once the stuck worker has moved on
+    self.stalled_ticket = still_stalled_ticket -- forget the stalled ticket if the loop has found no stuck worker
     return min(requests_in_older_workers, widest_gap), oldest_ticket
 end
 
---- Detect a stuck worker. For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker
--- comes first. If that is still so after STALL_SECONDS, ticket 7 counts as stalled, and this worker's requests overtake it.
--- @tparam number|nil ticket the ticket for which this worker leaves free room unused; nil if there is no free room or no older ticket
+--- Record which ticket of another worker this worker is waiting for, in order to detect a stuck worker. The caller calls this on each poll.
+-- For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker comes first. If that is still
+-- so after STALL_SECONDS, ticket 7 becomes self.stalled_ticket, and ahead() ignores its worker.
+-- @tparam number|nil ticket nil if the upstream has no room, or if no other worker has an older ticket
 function _M:yield_to(ticket)
     local now = self.deps.now()
     if ticket ~= self.yielding_to then

@@ -86,7 +86,7 @@ type nameState struct {
 	resolution *snapshot.Resolution // the published result; nil until the first lookup has finished
 	due        time.Time            // time of the next lookup
 	failures   int                  // consecutive failures, for the backoff
-	running    bool
+	running    bool                 // a lookup is in progress
 }
 
 // New returns a Resolver. It sends no queries until Run is called.
@@ -184,11 +184,11 @@ func (r *Resolver) Run(ctx context.Context) error {
 			return nil
 		case <-r.wake:
 			r.syncWantedNames(states)
-		case <-timer.C:
+		case <-timer.C: // the next iteration starts the lookups that are due
 		case found := <-results:
 			runningLookups--
-			// Drop the result if the name was removed during the lookup. If it was removed and added again, it has a new state, which is
-			// not running until its own lookup has started.
+			// Drop the result if it is outdated. If the name was removed during the lookup, s is nil. If it was removed and added again, s is a new
+			// state, and s.running is false until that state starts a lookup of its own.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)
@@ -254,7 +254,9 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	timer.Reset(max(time.Until(next), 0))
 }
 
-// recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
+// recordResult updates a name's state after a lookup, and schedules the next lookup. If the lookup has found no address at all, it counts
+// as failed, and both IP families keep their last good addresses. Otherwise each family takes its new addresses, unless its own query has
+// failed.
 func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
 	ttl, err := found.result.lowestTTL()
@@ -286,8 +288,8 @@ func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	}
 }
 
-// lowestTTL returns the lowest TTL of the addresses that were found, or an error if there are none. Addresses in one family are enough,
-// because many servers fail AAAA queries for names that have no such records.
+// lowestTTL returns the lowest TTL of the addresses that were found, or an error if there are none. An error in one IP family is ignored if
+// the other has addresses, because many servers fail AAAA queries for names that have no such records.
 func (l lookupResult) lowestTTL() (time.Duration, error) {
 	var ttls []time.Duration
 	for _, family := range []familyResult{l.v4, l.v6} {

@@ -23,8 +23,9 @@ const (
 	maxHeaderBytes = 64 << 10
 )
 
-// newTransport returns a transport that connects only to the endpoints of this identity provider URL. The endpoints come from the
-// routing model, which has resolved the hostname and rejected forbidden addresses. It uses no HTTP proxy and no keepalive.
+// newTransport returns a transport that connects only to the endpoints of u, a URL of the identity provider. The endpoints come from the
+// daemon's routing model, which has resolved the hostname and rejected forbidden addresses. The transport uses no HTTP proxy and no
+// keepalive.
 func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.Transport, error) {
 	endpoints, err := a.awaitEndpoints(ctx, u.Origin())
 	if err != nil {
@@ -57,13 +58,13 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 	a.origins = withOrigin(a.origins, origin)
 	cache.update(a.settings.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
 	for {
-		// Read the results of the latest build. The channel built is closed when the next build has finished.
+		// Read the results of the latest build, and the channel that is closed when the next build has finished.
 		cache.mu.Lock()
 		latestSettings := cache.wanted[a.settings.ID]
 		upstreams := cache.upstreams
-		built := cache.nextBuild
+		nextBuildFinished := cache.nextBuild
 		cache.mu.Unlock()
-		var server provider.Server
+		var server provider.Server // stays empty until a build has seen the origin
 		if latestSettings != nil {
 			server = latestSettings.Servers[origin]
 		}
@@ -75,7 +76,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 			return upstream.PeersInUse(), nil
 		}
 		select {
-		case <-built:
+		case <-nextBuildFinished:
 		case <-ctx.Done():
 			return nil, errors.New("its server has no address, or no ready endpoint")
 		}
@@ -89,7 +90,7 @@ func withOrigin(origins []string, origin string) []string {
 	return slices.Compact(all)
 }
 
-// dial tries the endpoints in random order, the healthy ones first.
+// dial tries the endpoints in random order, the healthy ones first. The list must not be empty.
 func dial(ctx context.Context, endpoints []model.Peer) (connection net.Conn, err error) {
 	var healthy, others []model.Peer
 	for _, i := range rand.Perm(len(endpoints)) {

@@ -36,8 +36,8 @@ type Client struct {
 	onChange   func()
 	log        *slog.Logger
 	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
-	ready      chan struct{}
-	readyOnce  sync.Once // closes ready
+	ready      chan struct{} // see Ready
+	readyOnce  sync.Once     // closes ready
 
 	mu             sync.Mutex     // guards the fields below
 	desired        *reach.Desired // nil before the first Set
@@ -86,14 +86,15 @@ func (c *Client) Ready() <-chan struct{} { return c.ready }
 
 // session tracks the exchange with one instance of the VIP process.
 type session struct {
-	sent    *reach.Desired // the desired state that it has received last
-	version string         // the version of the observed state that it has reported last
+	sent    *reach.Desired // the last desired state that the process has received
+	version string         // identifies the last observed state; a long poll waits for a state with another version
 }
 
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
 	var s session
-	var nextReport time.Time // when a failure is published next
+	// nextReport is the earliest time at which a failure is published. It starts at zero, so a failure of the first call is published at once.
+	var nextReport time.Time
 	wait := minRetry
 	connected := false
 	for ctx.Err() == nil {
@@ -106,8 +107,8 @@ func (c *Client) Run(ctx context.Context) error {
 			connected = true
 			continue
 		}
-		// If the connection has just been lost, the VIP process is probably restarting. Forget what it knew, and wait for restartGrace
-		// before reporting the failure. If there never was a connection, nextReport is zero, so the failure is reported at once.
+		// If the connection has just been lost, the VIP process is probably restarting. Reset the session, so that the desired state is sent
+		// again, and report the failure only if it lasts for restartGrace.
 		if connected {
 			s = session{}
 			connected = false
@@ -132,7 +133,8 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	defer cancel()
 	c.mu.Lock()
 	desired := c.desired
-	alreadySent := desired == s.sent // Set stores a new pointer for each new state
+	// Set stores a new pointer for each new state. Before the first Set, both pointers are nil, so there is nothing to send either.
+	alreadySent := desired == s.sent
 	// Let Set interrupt a long poll, but never a PUT. The VIP process might still apply a cancelled PUT after the next one, and would
 	// then be left with the older state.
 	if alreadySent {
@@ -145,7 +147,7 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if !alreadySent {
 		method = http.MethodPut
 		query = ""
-		noYield := func() {} // the encoder need not pause for other goroutines
+		noYield := func() {} // Only the real-time VIP process needs to pause while it encodes.
 		if err := writeDesired(body, *desired, noYield); err != nil {
 			return err
 		}
@@ -154,8 +156,9 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if err != nil {
 		return errors.Join(err, ctx.Err()) // ctx.Err() tells Run if the call was only interrupted.
 	}
-	// The VIP process can restart between two calls without any error here. The header then says that it has received no desired state,
-	// and has only inherited its predecessor's routes. Reset the session, so that the next exchange sends the state again.
+	// The VIP process can restart between two calls without causing an error here. The new process then sets inheritedHeader, which says that
+	// it has received no desired state and only keeps its predecessor's routes. Reset the session, so that the next exchange sends the state
+	// again.
 	if desired != nil && header.Get(inheritedHeader) == "true" {
 		*s = session{}
 		return nil
@@ -205,7 +208,7 @@ func (c *Client) publishUnavailable(failure error) {
 // readInstalledRoutes reads the routes to pods directly from the kernel, which needs no privileges.
 func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 	var noVIPs []netip.Addr
-	noYield := func() {} // the reader need not pause for other goroutines
+	noYield := func() {} // Only the real-time VIP process needs to pause while it reads.
 	k, err := openKernel(noVIPs, noYield)
 	if err != nil {
 		return nil, err

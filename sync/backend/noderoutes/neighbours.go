@@ -15,13 +15,13 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and
-// gives up after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed, and is declared dead 3.5 s
-// later.
+// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and gives up
+// after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed (0.6 s of freshness, plus one check
+// interval). It is declared dead 3.5 s (seven checks) later.
 const (
 	checkInterval = 500 * time.Millisecond
-	// freshCentiseconds is how long after a confirmation a node needs no probe. TCP traffic confirms a neighbour, so busy nodes are never
-	// probed.
+	// freshCentiseconds is how long a node needs no probe after the kernel has confirmed that it is reachable. The unit, 10 ms, is that of the
+	// neighbour table. An ARP or NDP reply confirms a node, and so does TCP traffic, so busy nodes are never probed.
 	freshCentiseconds = 60
 	// deadAfterChecks is the number of consecutive checks without a reply after which a node is dead. The kernel receives the replies, so
 	// if this process lacks CPU time, detection is delayed but never wrong.
@@ -39,7 +39,7 @@ type neighbourMonitor struct {
 
 // neighbourKey is a key of the neighbour table.
 type neighbourKey struct {
-	link    int
+	link    int // the index of the interface
 	address netip.Addr
 }
 
@@ -49,7 +49,8 @@ type nodeLiveness struct {
 	unanswered int // checks since probing began, including the check that started it
 }
 
-// check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts.
+// check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts. It logs an error
+// at most once an hour.
 func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
 	var err error
 	if len(watch) == 0 {
@@ -99,7 +100,7 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 			request.LinkIndex = key.link
 			request.IP = address.AsSlice()
 			probeErr := n.netlink.NeighSet(request)
-			// EINVAL: the entry has failed or was flushed since the listing.
+			// EINVAL is ignored. It means that the entry has failed or was flushed since the table was listed.
 			if probeErr != nil && !errors.Is(probeErr, unix.EINVAL) {
 				next = nodeLiveness{} // A node that could not be probed must not count as dead.
 				err = cmp.Or(err, probeErr)
@@ -111,8 +112,8 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 	return err
 }
 
-// interfaceOf returns the interface that is up and directly connected to the address. It returns "" if there is none, or if the
-// address is this host's own.
+// interfaceOf returns the interface that is up and directly connected to the address. If there are several, the longest prefix wins. It
+// returns "" if there is none, or if the address is this host's own.
 func interfaceOf(address netip.Addr, host reach.Host) string {
 	var best reach.Network
 	for _, n := range host.Networks {
@@ -129,7 +130,7 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 // advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
 // returns the netlink request that starts it.
 func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
-	// The request repeats the entry's router flag, which it would otherwise clear.
+	// Setting the state NUD_PROBE makes the kernel probe. The request would clear the entry's router flag unless it repeats that flag.
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	isStatic := entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0
 	managedByOtherProgram := entry.Flags&unix.NTF_EXT_LEARNED != 0 || entry.FlagsExt != 0
@@ -140,12 +141,13 @@ func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE: // alive, but not confirmed recently
 		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probe
-	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY:
+	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY: // not confirmed, so keep the verdict and start probing
 		return nodeLiveness{verdict: n.verdict, unanswered: 1}, probe
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
 		return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, nil
 	}
-	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
+	// The entry is missing, FAILED (no reply came) or INCOMPLETE (the address is being resolved). INCOMPLETE is no sign of life, because any
+	// packet for the node turns a FAILED entry into an INCOMPLETE one. So count the check as unanswered, and send NTF_USE, which makes the
 	// kernel resolve the address again.
 	if n.unanswered >= deadAfterChecks {
 		n.verdict = reach.NeighbourDead

@@ -34,30 +34,34 @@ type Config struct {
 	// LowerPriority makes this host a less preferred owner of VIPs. The daemon asks for that if the host cannot reach most nodes. The
 	// function is called whenever the reason, why, changes. An empty reason restores the normal priority.
 	LowerPriority func(ctx context.Context, why string)
-	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
+	// ResetForwarded ends the TCP connections that the kernel forwards to abandoned endpoints: those that the cluster has removed, and whose
+	// node is dead. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
 	// Yield is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
 	Yield func()
 	Log   *slog.Logger
 }
 
-// desiredStateTTL is how long the daemon's requests to watch nodes, abort connections and lower the priority stay in force after its last
-// contact. Without a limit, a dead daemon would leave them in force forever. The desired routes never expire.
+// desiredStateTTL limits how long three parts of the desired state stay in force after the daemon's last request: the nodes to watch, the
+// connections to abort, and the lower priority. Without it, a dead daemon would leave them in force forever. The desired routes never
+// expire.
 const desiredStateTTL = time.Minute
 
-// Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
-// compares the desired routes with the kernel's, and applies the differences.
+// Reconciler manages headgate's routes in the network namespace in which it was created. It recognizes them by their routing protocol
+// number, hostnet.Protocol. In each pass, it compares the desired routes with the kernel's, and applies the differences.
 type Reconciler struct {
 	config         Config
 	kernel         *kernel
 	events         *hostnet.Events    // triggers a pass when the kernel's links or routes change
-	neighbours     *neighbourMonitor  // detects dead nodes
+	neighbours     *neighbourMonitor  // detects dead nodes by ARP or neighbour discovery
 	aborter        *connectionAborter // aborts the proxy's connections to dead nodes
 	saveRequests   chan struct{}      // signals that desired must be saved; capacity 1
 	ended          chan struct{}      // closed when Run returns
-	lastPassFailed bool               // the last pass failed
+	lastPassFailed bool               // if set, the next pass may not be skipped, and its failure is not logged again
 
-	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
+	// mu guards the fields below. desired is the state that the daemon asks for, and observed is the state that is reported back to it. Their
+	// slices and maps are replaced, never modified.
+	mu                sync.Mutex
 	desired           reach.Desired
 	desiredGeneration uint64         // the number of desired states received from the daemon
 	appliedGeneration uint64         // the generation that the last completed pass has applied
@@ -100,7 +104,8 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
 	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
-		// Run calls the function after each change in the kernel or of the desired state, and again later if it returns false.
+		// events.Run calls the function after each change in the kernel or of the desired state. If the function returns false, it is called
+		// again later.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
 			if err != nil && !reconciler.lastPassFailed {
@@ -140,10 +145,10 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	previousRoutes := reconciler.observed.Routes
 	reconciler.mu.Unlock()
 	isFirstPass := previousRoutes == nil
-	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
+	// Skip the pass, and with it the reading of the routing table, if no route is installed or desired, and no node is watched.
 	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
 	if nothingToManage && !isFirstPass && !reconciler.lastPassFailed {
-		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes)
+		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes) // still marks the generation as applied
 		return nil
 	}
 	current, err := reconciler.kernel.readState()
@@ -164,8 +169,8 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 }
 
 // inheritedRoutes returns the routes to keep until the daemon sends a desired state. After a reboot, only the stored routes exist. After a
-// mere restart, the kernel still has its routes, and they take precedence: the previous process may have installed a new route, and been
-// killed before it could store it.
+// restart of the VIP process, the kernel still has the installed ones. Those take precedence, because the previous process may have been
+// killed after it had installed a new route, but before it had stored it.
 func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
 	var routes []reach.Route
 	for _, s := range installed {
@@ -179,7 +184,8 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 	return routes
 }
 
-// publish records the result of a pass, which has tried to install these routes for this generation.
+// publish records the result of a pass. routes and generation are what the pass has tried to apply, host describes the host's networks, and
+// states has the outcome for each route.
 func (reconciler *Reconciler) publish(
 	routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState,
 ) {
@@ -204,9 +210,9 @@ func (reconciler *Reconciler) notifyWaiters() {
 	reconciler.updated = make(chan struct{})
 }
 
-// timeUntilNextCheck returns the time until the next neighbour check, which runs at each multiple of checkInterval. After a late check,
-// the next multiple may be only milliseconds away. A node could not reply that fast, and would be charged with a missed reply. So such a
-// tick is skipped.
+// timeUntilNextCheck returns the time until the next neighbour check. Checks run at each multiple of checkInterval (500 ms), but a multiple
+// that is less than half an interval away is skipped. Otherwise a late check could be followed by another within milliseconds, and a node
+// that had no time to reply would count as silent.
 func timeUntilNextCheck() time.Duration {
 	wait := tick.Until(checkInterval)
 	if wait < checkInterval/2 {
@@ -236,7 +242,7 @@ func (reconciler *Reconciler) monitor(ctx context.Context) {
 			reconciler.config.LowerPriority(ctx, lowerPriorityReason)
 		}
 		reconciler.checkNeighbours(desired, host)
-		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
+		// Abort the stuck connections to pods and nodes that have stopped responding, and all connections to abandoned endpoints.
 		reconciler.aborter.abortStuck(desired.Unreachable)
 		reconciler.aborter.abortAbandoned(desired.Abandoned)
 	}

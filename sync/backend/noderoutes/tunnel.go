@@ -15,9 +15,11 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// This file lets this host reach pods through flannel's VXLAN network. A route such as "10.244.1.0/24 on the node 10.0.0.21" needs
-// a VXLAN device and two table entries (see tunnelEntries). A reconcilePass is one run that makes the kernel match the desired routes:
-// it calls prepareTunnel for each such route, which fills p.tunnels, and then removeUnusedTunnels.
+// This file lets this host reach pods through flannel's VXLAN network. For example, to reach the pods 10.244.1.0/24 on the node 10.0.0.21,
+// the kernel needs a VXLAN device, and one entry in each of that device's two tables (see tunnelEntries).
+//
+// A reconcilePass is one run that makes the kernel match the desired routes. It calls prepareTunnel for each tunnelled route, which records
+// in p.tunnels what is needed. Then it calls removeUnusedTunnels to delete the rest.
 
 // maxTunnels limits the number of VXLAN devices, because their parameters come from Node objects. A cluster needs one per address family.
 const maxTunnels = 4
@@ -25,7 +27,8 @@ const maxTunnels = 4
 // deviceName matches the names of headgate's VXLAN devices.
 var deviceName = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
 
-// tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each such combination.
+// tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each combination of
+// these three fields.
 type tunnelID struct {
 	vni  uint32 // the VXLAN network identifier
 	port uint16
@@ -56,7 +59,8 @@ type device struct {
 	tunnelEntries
 }
 
-// tunnel is a device that the desired routes need, together with the entries that it should have.
+// tunnel is a device that the desired routes need. wanted holds the entries that it should have, while the entries in device are those that
+// the kernel has.
 type tunnel struct {
 	device *device
 	err    error // set if the device could not be created or configured
@@ -100,7 +104,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 			return 0, netip.Addr{}, fmt.Errorf("the nodes name more than %d different VXLANs", maxTunnels)
 		}
 		t = &tunnel{wanted: newEntries()}
-		t.device, t.err = p.ensureDevice(id, r.Source, underlay)
+		t.device, t.err = p.ensureDevice(id, r.Source, underlay) // r.Source is this host's own address.
 		p.tunnels[id] = t
 	}
 	if t.err != nil {
@@ -110,7 +114,8 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
 }
 
-// gatewayAddress chooses the "via" address of a tunnelled route. No packet is addressed to it: it is only the key in the neighbour table.
+// gatewayAddress chooses the gateway of the kernel's route through a tunnel. It is not the node's address, r.Via, but a placeholder. No
+// packet is addressed to it: the kernel only uses it to look up the node's MAC address in the neighbour table.
 func gatewayAddress(r reach.Route, mac net.HardwareAddr) netip.Addr {
 	if !r.Via.Is6() {
 		return r.To.Addr() // the first address of the pod network
@@ -145,7 +150,8 @@ func isUnicastEthernetMAC(mac net.HardwareAddr) bool {
 	return !isMulticast && !isZero
 }
 
-// addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
+// addEntries adds a node to the tunnel's tables: first to t.wanted, and then to the kernel's tables if they differ. It fails if an earlier
+// route of this pass needs a conflicting entry.
 func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
 	if otherNode := t.wanted.nodeByMAC[mac]; otherNode.IsValid() && otherNode != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", otherNode, mac)
@@ -191,7 +197,7 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 		wanted[id.name()] = t.wanted
 	}
 	var firstErr error
-	for name, d := range p.current.devices {
+	for name, d := range p.current.devices { // our devices, as the kernel had them at the start of the pass
 		var err error
 		if wantedEntries, used := wanted[name]; used {
 			err = p.removeUnusedEntries(d, wantedEntries)

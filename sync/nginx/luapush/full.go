@@ -15,10 +15,12 @@ import (
 )
 
 const (
-	// dropsUntilFull is how many connections in a row nginx must close unread before it counts as "full", which means that it has no free
-	// connection. A single drop proves nothing: an nginx that is being killed also drops one connection, but refuses the next.
+	// A worker that has no free connection "drops" a new one: it closes the connection without reading it. dropsUntilFull is the number of
+	// consecutive drops after which the proxy counts as full. A single drop proves nothing: an nginx that is being killed also drops one
+	// connection, but then refuses the next.
 	dropsUntilFull = 3
-	// fullRetryDelay is the delay between later attempts. A retry may reach another worker, or get a connection that a client has freed.
+	// fullRetryDelay is the delay between attempts once the proxy counts as full. A retry may reach another worker, or get a connection that a
+	// client has freed.
 	fullRetryDelay = 20 * time.Millisecond
 )
 
@@ -38,7 +40,8 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 		switch {
 		case err == nil:
 			return resp, nil
-		case attempt > dropsUntilFull && ctx.Err() != nil: // the timeout has interrupted a retry, but the real cause is known
+		case attempt > dropsUntilFull && ctx.Err() != nil:
+			// The timeout has interrupted this attempt. The earlier attempts were all dropped, so report the full proxy as the cause.
 			return fullError()
 		case !dropped.Load(): // some other error
 			return resp, err
@@ -47,6 +50,7 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 		case c.failFastWhenFull:
 			return fullError()
 		}
+		// The proxy is full. Wait a moment for a free connection.
 		select {
 		case <-ctx.Done():
 			return fullError()
@@ -64,8 +68,13 @@ func dialWithDropDetection(ctx context.Context, path string) (net.Conn, error) {
 	return conn, err
 }
 
-// dropDetectingConn notices when the other end of a unix socket closes it without reading the request. A worker that crashes while it
-// handles a request looks different: it has read everything, so the connection ends with a plain EOF.
+// dropDetectingConn notices when the other end of a Unix socket closes it without reading the request. The kernel shows that in one of
+// three ways:
+//   - Read returns ECONNRESET if the request was still unread in the socket's buffer.
+//   - Write returns EPIPE if the socket was closed first.
+//   - Read returns EOF before any byte of the request was written.
+//
+// A worker that crashes while it handles a request looks different: it has read everything, so Read returns EOF after the write.
 type dropDetectingConn struct {
 	net.Conn
 	dropped     *atomic.Bool

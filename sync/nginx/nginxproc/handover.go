@@ -18,8 +18,8 @@ import (
 // During an upgrade, both masters share the listeners and the control socket, but each has its own shared memory. A push of new routes
 // would reach only one of them. So HandOver stops the old workers as soon as the new master has a worker.
 //
-// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback.
-// In managed mode, nginx is the daemon's child and runs in the foreground. It then ignores WINCH, so it gets QUIT.
+// In external mode, where systemd runs nginx, the old master gets WINCH and stays alive without workers, which allows a rollback. In
+// managed mode, nginx is the daemon's child and runs in the foreground. A master in the foreground ignores WINCH, so it gets QUIT.
 //
 // HandOver runs before each push, so it is cheap: without an upgrade, it only reads the process titles of the master's parent and
 // children.
@@ -52,15 +52,16 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
 	p.setMaster(newMaster, nil) // nil, because the new master is not a child of this process
-	// Interrupt the wait for the old master's exit, so that the new master is watched instead.
+	// Another goroutine may be waiting for the old master to exit. unwatch interrupts that wait, so that it watches the new master instead.
 	if p.unwatch != nil {
 		p.unwatch()
 	}
 	return true, nil
 }
 
-// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
-// either of them. The other master must belong to this proxy too, and must have a worker that accepts requests.
+// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master. p.master, the master that
+// this process tracks, may be either of them. The other one must belong to this proxy too, and must have a worker that accepts requests.
+// Otherwise it is too early for the handover (the new master has no worker yet), or the handover is over (the old master has none left).
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	// If the tracked master is the old one, the new master is among its children.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {

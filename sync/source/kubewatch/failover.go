@@ -23,7 +23,7 @@ const (
 // failoverRequest asks Run to replace a session (a Kubernetes client with its informers) whose API server has failed.
 type failoverRequest struct {
 	from *session
-	to   netip.AddrPort // the new server; in this file, the zero address means the server in the kubeconfig
+	to   netip.AddrPort // the new server. Throughout this file, the zero address means the server in the kubeconfig.
 }
 
 // searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
@@ -42,18 +42,20 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 			continue
 		}
 		newest := sessions[len(sessions)-1]
-		others := s.servers.failoverServers(newest.kubeconfig.config)
-		var kubeconfigServer netip.AddrPort // the zero address
+		others := s.servers.failoverServers(newest.kubeconfig.config) // the known servers other than the one in the kubeconfig
+		var kubeconfigServer netip.AddrPort                           // the zero address
 		recovered := newest.health.currentHealth().LastError == ""
 		canReturnToKubeconfigServer := newest.failoverServer.IsValid() // the session uses another server since an earlier failover
 		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
 			continue
 		}
-		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
+		// Probe the server in use too, and prefer it, so that one lost packet does not make us read the whole cluster again. That server is
+		// newest.failoverServer, which is the zero address if there has been no failover.
 		preferred := slices.Concat([]netip.AddrPort{newest.failoverServer, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
-		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
+		// For Source.Health, record whether the search has failed and some server's certificate came from an unknown CA. That happens if the
+		// cluster was rebuilt.
 		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.failoverServer {
 			select {
@@ -114,11 +116,12 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 // probeServer asks for /readyz over a new connection, which is closed when ctx ends. The TLS handshake verifies the server before the
 // token or the client certificate is sent.
 func probeServer(ctx context.Context, config *rest.Config) error {
-	// net/http detaches a dial from its request, so a silent server would otherwise hold the connection beyond the probe.
+	// Dial with the probe's ctx, and close the connection when ctx ends. net/http lets a dial outlive its request, so a silent server would
+	// otherwise keep the connection open after the probe.
 	config.Dial = func(_ context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err == nil {
-			context.AfterFunc(ctx, func() { _ = conn.Close() }) // the result is already known
+			context.AfterFunc(ctx, func() { _ = conn.Close() }) // The probe is over by then, so an error does not matter.
 		}
 		return conn, err
 	}
@@ -129,8 +132,8 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 	return checkReady(ctx, client.Discovery().RESTClient())
 }
 
-// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig, and is normally returned
-// as is. If its API server is down and a server from config.ServersFile works, the result is a copy that connects to that server.
+// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig. The returned configuration
+// normally names the same API server. If that server is down and a server from config.ServersFile works, it names the working server.
 func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
 	log := slog.New(slog.DiscardHandler)
 	others := loadServers(config, log).failoverServers(client)

@@ -59,10 +59,11 @@ type session struct {
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records
 
-	// These kinds are watched only once they are needed.
+	// These two groups of kinds are watched only once they are needed.
 	gatewayKinds       onDemandKinds // the kinds of Gateway API
 	foreignFilterKinds onDemandKinds // other products' middlewares and plugins
-	groups             apiGroups     // caches which API groups the cluster has
+
+	groups apiGroups // caches which API groups the cluster has
 
 	optionals         []*optionalKind    // kinds that may be forbidden or not installed
 	requiredInformers []requiredInformer // the informers that the first snapshot waits for
@@ -81,7 +82,7 @@ type session struct {
 type requiredInformer struct {
 	name        string
 	run         func(context.Context)
-	initialList cache.DoneChecker // initialList when the initial list is stored
+	initialList cache.DoneChecker // done when the initial list is stored
 	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
 	// If the server's version is the older one, etcd was restored from a backup.
 	seenVersion   func() string
@@ -90,7 +91,8 @@ type requiredInformer struct {
 	secrets       *secretList // nil unless the kind is Secret
 }
 
-// newSession builds the clients and informers. No request is sent until start is called.
+// newSession builds the clients and informers. No request is sent until start is called. server is the API server to connect to, or the
+// zero value for the one in the kubeconfig.
 func newSession(
 	config Config, kubeconfig loadedKubeconfig, server netip.AddrPort, objects *objectCache, log *slog.Logger, callbacks *callbacks,
 ) (*session, error) {
@@ -170,7 +172,7 @@ func (s *session) addInformers(config Config) error {
 		}
 		if kind.Optional() {
 			o := s.newOptionalKind(kind, config)
-			o.markPending()
+			o.markPending() // Until it is listed, snapshots must not claim that the kind has no objects.
 			s.optionals = append(s.optionals, o)
 			continue
 		}
@@ -181,6 +183,7 @@ func (s *session) addInformers(config Config) error {
 			errs = append(errs, s.addRequiredInformer(kind, snapshot.Key{Namespace: namespace}))
 		}
 	}
+	// Register the kinds that are watched only once they are needed.
 	s.addGatewayKinds(config)
 	s.addFilterKinds(config)
 	for _, key := range secretsOutsideNamespaces(config) {
@@ -189,7 +192,8 @@ func (s *session) addInformers(config Config) error {
 	return errors.Join(errs...)
 }
 
-// secretKindFor returns the kind Secret with a selector for the scope: the named Secret of any type, or else all TLS Secrets.
+// secretKindFor returns the kind Secret with a field selector for the scope. If the scope has a name, it selects that Secret, whatever its
+// type. Otherwise the kind keeps its own selector, for all TLS Secrets.
 func secretKindFor(scope snapshot.Key) snapshot.Kind {
 	kind, _ := snapshot.KindNamed(secretKind)
 	if scope.Name != "" {
@@ -281,13 +285,14 @@ func (s *session) awaitSync(ctx context.Context) {
 	if !s.awaitRequiredKinds(ctx) {
 		return
 	}
-	// Read the cluster's UID in the background. It shows whether a new kubeconfig leads to another cluster.
+	// Read the cluster's UID in the background. It shows whether a new kubeconfig leads to another cluster. `identified` is closed once the
+	// UID is known, or the first attempts have failed.
 	identified := make(chan struct{})
 	markIdentified := sync.OnceFunc(func() { close(identified) })
 	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
-	// Start the on-demand watches that the objects read so far call for. Usually the arrival of a GatewayClass has done that already,
-	// but headgate may also serve the Gateways of another controller, without a class of its own.
+	// Start the watches on Gateway API and on other products' filters, if they are needed. The arrival of a GatewayClass has usually started
+	// the former already. But no such class arrives if headgate only serves the Gateways of another controller.
 	s.startNeededWatches()
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gatewayKinds.kinds)
@@ -295,7 +300,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	if s.foreignFilterKinds.isDemanded() {
 		s.awaitOptionals(ctx, s.foreignFilterKinds.kinds)
 	}
-	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
+	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it. Otherwise it returns nil.
 	grants := s.startGrants(ctx)
 	s.namedSecrets.start(ctx, grants)
 	s.configMaps.start(ctx)
@@ -314,7 +319,8 @@ func (s *session) awaitSync(ctx context.Context) {
 	s.running.Go(func() { s.reviewPermissions(ctx) })
 }
 
-// awaitRequiredKinds waits until each required informer has its initial list, or has been given up. It returns false if ctx ends first.
+// awaitRequiredKinds waits until each required informer has its initial list. A list of Secrets may instead be given up, if RBAC forbids
+// it. It returns false if ctx ends first.
 func (s *session) awaitRequiredKinds(ctx context.Context) bool {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()

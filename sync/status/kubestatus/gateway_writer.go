@@ -21,7 +21,8 @@ const (
 	// gatewayWritesPerSecond is high enough to write the first status of 5,000 routes in 15 s.
 	gatewayWritesPerSecond = 300
 	gatewayWriteBurst      = 500
-	// longestGatewayRetry limits the backoff after failures, and so the time until a newly granted role takes effect.
+	// longestGatewayRetry limits the backoff after failures. So after an administrator has granted a missing RBAC permission, the write
+	// succeeds within this time.
 	longestGatewayRetry = 30 * time.Second
 )
 
@@ -53,9 +54,10 @@ type gatewayWriter struct {
 	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
-	// current is the last desired state that dispatch has seen. The workers use it, and must not read Writer.latest. Suppose that a desired
-	// status goes from A to B and quickly back to A. A worker that read latest could write B. dispatch, which may have missed B, would
-	// compare A with A, and never queue the correction.
+	// current is the last desired state that dispatch has seen. The workers must use it instead of Writer.latest, or this could happen:
+	//  1. A desired status changes from A to B. A worker reads B from Writer.latest, and writes it.
+	//  2. The desired status changes back to A, before dispatch has seen B.
+	//  3. dispatch compares A with A, and queues nothing. The wrong status B stays in the cluster.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
@@ -129,21 +131,21 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 // applyLatest makes the latest desired state the current one, and queues the objects that it affects.
 func (g *gatewayWriter) applyLatest() {
 	next := g.latest.Load()
-	if next.Gateways == nil { // No statuses of Gateway API objects were computed.
+	if next.Gateways == nil { // Despite its name, this field holds the statuses of all Gateway API kinds. nil means that none were computed.
 		return
 	}
 	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
 	old := g.current.Swap(next)
 	g.lock.Lock()
 	defer g.lock.Unlock()
-	ownershipMayChange := false
+	ownershipMayChange := false // whether the set of objects that headgate is the controller of may have changed
 	if old != nil {
 		g.enqueueDifferences(old, next)
 		// While GatewayClasses, Gateways or ListenerSets cannot be read, an object may wrongly seem to belong to another controller.
 		readabilityChanged := parentKindsUnreadable(old.Snapshot) != parentKindsUnreadable(next.Snapshot)
 		ownershipMayChange = readabilityChanged || !slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers)
 	}
-	// Sync everything on request, the first time, and after a change that can affect which objects are ours.
+	// Sync all objects if a resync was requested, if this is the first desired state, or if their ownership may have changed.
 	resyncRequested := g.resyncAll.Swap(false)
 	if resyncRequested || old == nil || ownershipMayChange {
 		g.enqueueDifferences(empty, next) // queues every object
@@ -164,11 +166,14 @@ func (g *gatewayWriter) enqueue(o workItem) {
 
 // enqueueDifferences queues each object that differs between two desired states. The caller must hold g.lock.
 func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
+	// First queue the objects that have changed in the cluster. Only the kinds whose status headgate writes matter.
 	for _, kind := range g.kinds {
 		if kind.HasHeadgateConditions() {
 			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(workItem{kind.Name, key}) })
 		}
 	}
+	// Then queue the objects whose desired status has changed. Statuses.Policies holds BackendTLSPolicies, and Desired.Policies holds
+	// EdgePolicies.
 	oldStatuses := old.Gateways
 	newStatuses := next.Gateways
 	enqueueStatusChanges(g, gatewayapi.KindGatewayClass, oldStatuses.Classes, newStatuses.Classes)
@@ -189,8 +194,11 @@ func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gat
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, oldStatus, newStatus *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
-		// Changed listeners also change the ports of the Gateway's Service. A ListenerSet may have moved, so queue both its Gateways.
+		// If the listeners of a Gateway or ListenerSet change, so do the ports of the Gateway's Service. A ListenerSet may have moved to another
+		// Gateway, so look at both the old and the new status.
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
+			// Parent is an embedded struct that only the statuses of these two kinds have. Its field Gateway is the Gateway itself, or the Gateway
+			// to which the ListenerSet belongs.
 			isGatewayOrListenerSet := s != nil && s.Parent != nil
 			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})

@@ -27,14 +27,15 @@ import (
 const statusForbiddenAdvice = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:
+// servedHistory, the type of Writer.served, tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three
+// states:
 //   - true: it is served, so its status must have our addresses.
 //   - false: it is no longer served, for example because its class has changed, and our addresses must still be cleared.
 //   - no entry: its status is none of our business.
 type servedHistory map[string]bool
 
-// sameServed reports whether two desired states have the same Ingresses, served in the same way. That is the usual case, and cheap to
-// check, because an unchanged list of Ingresses is the same slice.
+// sameServed reports whether two desired states have the same Ingresses, and serve the same of them with the same classes. That is the
+// usual case, and cheap to check, because an unchanged list of Ingresses is the same slice.
 func sameServed(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
@@ -42,8 +43,8 @@ func sameServed(a, b *Desired) bool {
 	return sorted.EqualSlices(a.ServedIngresses, b.ServedIngresses) && maps.Equal(a.Classes, b.Classes)
 }
 
-// update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.ServedIngresses are both sorted by key, so it
-// walks them side by side. That matters with 10,000 Ingresses.
+// update applies a new desired state, and forgets deleted Ingresses. d.Snapshot.Ingresses and d.ServedIngresses are both sorted by key, so
+// it walks them side by side. With 10,000 Ingresses, that is much faster than a search for each.
 func (h servedHistory) update(d *Desired) {
 	served := d.ServedIngresses
 	existingEntries := 0 // the number of entries in h whose Ingress still exists
@@ -54,7 +55,7 @@ func (h servedHistory) update(d *Desired) {
 		// An Ingress without a UID comes from a manifest file, and has no status in the cluster.
 		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
 		wasServed, known := h[ingress.UID]
-		if isServed != wasServed { // An Ingress that was never served gets no entry.
+		if isServed != wasServed { // If the Ingress was never served, both are false, and it gets no entry.
 			h[ingress.UID] = isServed
 		}
 		if isServed || known {
@@ -92,6 +93,8 @@ func findIngress(ingresses []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingr
 // ingressStatusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
 func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
+	// w.addresses is published by default, and w.classAddresses overrides it for some Ingress classes. w.ingressesUpToDate is set at the end
+	// of this function, and is reset when the Ingresses or the addresses change.
 	hasAddresses := len(w.addresses) > 0 || len(w.classAddresses) > 0
 	if !hasAddresses || w.ingressesUpToDate {
 		return nil
@@ -104,9 +107,10 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 		if !known {
 			continue
 		}
-		// ingressWrites has the resourceVersion on which the last write to each Ingress was based.
+		// tracker.ingressWrites has the resourceVersion on which the last write to each Ingress was based. If the snapshot still has that
+		// version, it does not show the result of the write yet, so do not repeat the write.
 		if tracker.ingressWrites[ingress.UID] == ingress.ResourceVersion {
-			continue // written already; the snapshot has not shown it yet
+			continue
 		}
 		delete(tracker.ingressWrites, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
@@ -153,8 +157,9 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// Forget a cleared Ingress now, instead of waiting to see its empty status. Suppose that the next controller at once publishes the
-			// same addresses, and the watch skips the empty version. We would take those addresses for ours, and clear them again.
+			// The status of an Ingress that is no longer served has been cleared, so forget the Ingress at once. Waiting to see its empty status
+			// would be risky: its next controller may publish the same addresses, and the watch may skip the empty version. We would then mistake
+			// those addresses for ours, and clear them again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)
 			}
@@ -210,9 +215,10 @@ func waitForRateLimit(ctx context.Context, limiter flowcontrol.RateLimiter) erro
 	return nil
 }
 
-// clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses,
-// unless another host takes over. With client-go's jitter, a follower acquires the Lease within 2.2 retry periods.
+// clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses, unless
+// another host takes over.
 func (w *Writer) clearStatusesIfLastHost(ctx context.Context) {
+	// With client-go's jitter, a follower acquires the Lease within 2.2 retry periods. Wait one second longer.
 	maxWait := w.config.RetryPeriod*22/10 + time.Second
 	const timeForWrites = 30 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, maxWait+timeForWrites)

@@ -23,13 +23,13 @@ const (
 	// versionHeader identifies a desired state. A response carries the current version, and a PATCH the version that it modifies.
 	versionHeader = "X-Headgate-Version"
 
-	maxEntries   = 1 << 16 // services and addresses together
+	maxEntries   = 1 << 16 // the most services and addresses, counted together, that a state may have
 	maxLineBytes = 1 << 20
 )
 
-// line is one entry in the JSON Lines format of requests, responses and the stored file. The format is not a single JSON value,
-// because the VIP process runs with real-time priority and must pause regularly. writeLines and readLines call yield for that after
-// each line.
+// line is one entry in the JSON Lines format of requests, responses and the stored file. The format is used because the VIP process runs
+// with real-time priority, and so must pause regularly. It could not do that in the middle of one large JSON value. writeLines and
+// readLines give it a chance to pause for each line, by calling their argument yield.
 //
 // A line describes one service, one virtual IP address, or the BGP configuration. For example, this message replaces an address:
 //
@@ -44,7 +44,8 @@ type line struct {
 	// Remove deletes Service or Address, instead of adding it.
 	Remove bool          `json:"remove,omitempty"`
 	Stats  forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
-	// Verdict says whether Service can use direct server return. It occurs only in responses.
+	// Verdict says whether Service can use direct server return, in which the nodes reply to clients without passing the gateway. It occurs
+	// only in responses.
 	Verdict forward.Verdict `json:"verdict,omitzero"`
 	// StartsVerdicts is set on the first line of a response whose other lines are the complete list of verdicts.
 	StartsVerdicts bool `json:"verdicts,omitempty"`
@@ -105,6 +106,7 @@ func applyLines(base forward.Desired, lines []line) forward.Desired {
 	return d
 }
 
+// writeLines writes the lines, followed by the End line.
 func writeLines(w io.Writer, lines []line, yield func()) error {
 	buffer := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffer)
@@ -117,6 +119,7 @@ func writeLines(w io.Writer, lines []line, yield func()) error {
 	return buffer.Flush()
 }
 
+// readLines reads up to the End line, and returns the lines before it.
 func readLines(r io.Reader, yield func()) ([]line, error) {
 	scanner := bufio.NewScanner(r)
 	scanner.Buffer(nil, maxLineBytes)

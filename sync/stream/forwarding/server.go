@@ -22,7 +22,8 @@ type Kernel interface {
 	Apply(ctx context.Context, d forward.Desired)
 	// Stats returns the traffic counters of each service.
 	Stats() (map[forward.Key]forward.Stats, error)
-	// Verdicts returns, for each service, whether direct server return is possible.
+	// Verdicts returns, for each service, whether direct server return is possible, in which the nodes reply to clients without passing the
+	// gateway.
 	Verdicts() map[forward.Key]forward.Verdict
 }
 
@@ -45,12 +46,13 @@ type Server struct {
 	verdicts map[forward.Key]forward.Verdict // as last sent to the daemon
 
 	once    sync.Once
-	changed chan struct{} // tells Run to save; capacity 1, created by changes
+	changed chan struct{} // tells Run to save; capacity 1; use it only through the method changes
 }
 
 // saveDelay batches several changes into one write of the file. It is also the delay before a failed write is retried.
 const saveDelay = 200 * time.Millisecond
 
+// changes returns s.changed. It creates the channel on first use, because a Server has no constructor.
 func (s *Server) changes() chan struct{} {
 	s.once.Do(func() { s.changed = make(chan struct{}, 1) })
 	return s.changed
@@ -66,7 +68,9 @@ func (s *Server) Stored() *forward.Desired {
 	if d != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.desired.Peering = d.Peering // stays in use if the daemon sends an incomplete BGP configuration
+		// Right after its start, the daemon may not have read the BGP objects yet, and marks its BGP configuration as Incomplete. serveChange
+		// then keeps the previous configuration, so the stored one must be in place.
+		s.desired.Peering = d.Peering
 	}
 	return d
 }
@@ -105,7 +109,7 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var base forward.Desired
+	var base forward.Desired // A PUT starts from an empty state.
 	if r.Method == http.MethodPatch {
 		base = s.desired
 		if s.version == "" || r.Header.Get(versionHeader) != s.version {
@@ -128,8 +132,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set(versionHeader, s.version)
 	var response []line
-	// Send the verdicts only if they have changed, or after a PUT. That is safe, because a daemon that has missed a response continues
-	// with a PUT.
+	// Send the verdicts only if they have changed, or after a PUT. If a response with new verdicts is lost, the daemon still gets them,
+	// because its next request after any failure is a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
 		response = []line{{StartsVerdicts: true}} // announces that a complete list follows, even if it is empty

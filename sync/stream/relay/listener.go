@@ -10,15 +10,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// port identifies a TCP or UDP address on which the relay listens.
+// port identifies a TCP or UDP address on which the relay (headgate's stream process) listens.
 type port struct {
 	Address   netip.AddrPort  `json:"Address"`
 	Transport model.Transport `json:"Transport"`
 }
 
+// port returns the port of the stream (route) that the key identifies.
 func (k Key) port() port { return port{k.Address, k.Transport} }
 
-// servicesByName holds the services of one port by TLS server name (SNI). A service under the name "" gets all connections of the port.
+// servicesByName holds the services of one port by TLS server name (SNI). A service is the runtime state of one configured route. A service
+// under the name "" gets all connections of the port.
 type servicesByName map[model.HostName]*service
 
 // find returns the service for a server name. For "a.example.com", it falls back to "*.example.com".
@@ -42,8 +44,8 @@ type listener struct {
 	sessions map[flow]*session // only for UDP
 }
 
-// bind opens the socket. siblings are the relay's other sockets that overlap with it, such as 0.0.0.0:53 and 192.0.2.1:53. They need
-// SO_REUSEPORT to coexist.
+// bind opens the socket. siblings are the relay's open sockets that overlap with it, as 0.0.0.0:53 does with 192.0.2.1:53. Overlapping
+// sockets can only coexist if all of them have SO_REUSEPORT, so bind sets that option on the siblings too.
 func (li *listener) bind(siblings []int) error {
 	socketType := unix.SOCK_STREAM
 	if li.Transport == model.UDP {
@@ -57,7 +59,8 @@ func (li *listener) bind(siblings []int) error {
 	if li.Address.Addr().Is6() {
 		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
-	// A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can be sent from that address.
+	// A TCP listener gets the usual options. A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can
+	// be sent from that address.
 	switch {
 	case socketType == unix.SOCK_STREAM:
 		noDelay(fd)
@@ -95,6 +98,8 @@ func (r *relay) loopsOf(p port) []*loop {
 // openListener binds the socket, unless it was inherited from the previous relay process, and adds it to the event loops.
 func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
+		// Two sockets overlap if they have the same port number, and one of them has the wildcard address. wildcard(a) returns a's port number on
+		// 0.0.0.0 or [::].
 		var siblings []int
 		for _, other := range r.listeners {
 			if other.fd == noFD || other.Transport != li.Transport {
@@ -140,13 +145,16 @@ func (li *listener) ready(l *loop, _ uint32) {
 	}
 	fd, from, errno := accept(li.fd)
 	if errno != 0 {
-		return // another loop accepted it first; the connection limit rules out a lack of descriptors
+		// Usually, another event loop has accepted the connection first. A lack of file descriptors cannot be the cause, because the relay's
+		// connection limit is below the limit of open files.
+		return
 	}
 	c := newConnection(fd, flow{Client: from, Local: li.Address}, l.now)
 	if li.Address.Addr().IsUnspecified() {
 		c.Local = localAddress(fd)
 	}
-	// If the port has no single service for all connections, the server name must be read first.
+	// If the port has no single service for all connections, the server name must be read first. Until then, the connection belongs to the
+	// placeholder service.
 	s := li.services[""]
 	if s == nil {
 		s = li.unnamed

@@ -25,8 +25,9 @@ const (
 	maxBindings = 256 << 10
 )
 
-// relay is the state of the TCP and UDP proxy process. The daemon sends it a Table of streams (routes). Each stream has a service,
-// which holds its load balancers and counters, and the event loops proxy the connections.
+// relay is the state of headgate's stream process, which proxies TCP and UDP. The daemon sends it a Table of streams, each of which is the
+// configuration of one TCP, UDP or TLS route. The runtime state of a stream, with its load balancers and counters, is called a service. It
+// is not a Kubernetes Service.
 //
 // The relay listens on most ports itself. If a TLS stream shares its port with HTTPS, nginx accepts the connection and "hands it over".
 type relay struct {
@@ -34,23 +35,25 @@ type relay struct {
 	loops           []*loop
 	stopEventFD     int // an eventfd that wakes all loops at shutdown
 	stopped         atomic.Bool
-	files           runtimeFiles // the lock file, the daemon's control socket, and the socket for handovers from nginx (Intake)
+	files           runtimeFiles // Lock is the lock file, Control the daemon's control socket, and Intake the socket for handovers
 	freeConnections atomic.Int64 // how many more connections the limit allows
 	accessLog       accessLog
 	upgrades        int // how often the process has replaced its binary
 	version         string
 
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
-	mu               sync.Mutex
-	tableJSON        []byte                     // the current Table as JSON
-	tableHash        string                     // of tableJSON
-	trustedProxies   []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
-	currentServices  []*service                 // the services of the current Table, in its order
-	services         map[Key]*service           // also includes removed services that linger or still have connections
-	shares           map[string]*namespaceShare // connection limits by namespace
-	listeners        map[port]*listener
-	handoverServices map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
-	routes           tlsRoutes                         // the TLSRoutes of each Gateway listener
+	mu              sync.Mutex
+	tableJSON       []byte                     // the current Table as JSON
+	tableHash       string                     // of tableJSON
+	trustedProxies  []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
+	currentServices []*service                 // the services of the current Table, in its order
+	services        map[Key]*service           // also includes removed services that linger or still have connections
+	shares          map[string]*namespaceShare // connection limits by namespace
+	listeners       map[port]*listener
+	// These two indexes lead from a handed-over connection to its service. handoverServices has the Ingresses with TLS passthrough, by address
+	// and server name. routes has the TLSRoutes of each Gateway listener.
+	handoverServices map[netip.AddrPort]servicesByName
+	routes           tlsRoutes
 	tls              map[tlsSettingsKey]*tlsSettings
 	child            tlsChild // the process that encrypts and decrypts TLS
 }
@@ -111,7 +114,8 @@ func (r *relay) loadTable(encoded []byte) error {
 	return nil
 }
 
-// ensureService returns the service with this key. A newly created one counts as removed until a Table lists it.
+// ensureService returns the service with this key, and creates it if necessary. A new service counts as removed, until updateServices finds
+// it in a Table.
 func (r *relay) ensureService(k Key) *service {
 	if r.shares[k.Namespace] == nil {
 		r.shares[k.Namespace] = &namespaceShare{free: &r.freeConnections}
@@ -122,7 +126,7 @@ func (r *relay) ensureService(k Key) *service {
 	return r.services[k]
 }
 
-// updateServices marks all services as removed, and then revives or creates those that the new Table lists.
+// updateServices marks all current services as removed. It then clears that mark for each stream of the new Table, or creates its service.
 func (r *relay) updateServices(streams []Stream, now time.Time) {
 	for _, s := range r.currentServices {
 		s.removedAt = now
@@ -138,17 +142,17 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s := r.ensureService(want.Key)
 		s.Stream = want
 		s.removedAt = time.Time{}
-		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each. With 2 such namespaces,
-		// each of 3 sticky streams in one of them gets a sixth. s.split chooses among the stream's weighted backends.
+		// Divide maxBindings equally among the namespaces that use affinity, and then among the sticky streams of each namespace. For example, if
+		// 2 namespaces use affinity, and this one has 3 sticky streams, each of those streams gets a sixth.
 		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
-		s.split.update(want.allBackends(), maxBindings/max(1, parts))
+		s.split.update(want.allBackends(), maxBindings/max(1, parts)) // s.split chooses among the stream's weighted backends
 		r.currentServices = append(r.currentServices, s)
 	}
 	r.pruneServices(now)
 }
 
-// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and
-// handoverServices from the rest.
+// pruneServices deletes the removed services that have no connections, once removedStreamLinger has passed. It also rebuilds r.shares and
+// r.handoverServices, so that they refer only to the remaining services.
 func (r *relay) pruneServices(now time.Time) {
 	r.handoverServices = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)
@@ -160,14 +164,14 @@ func (r *relay) pruneServices(now time.Time) {
 		}
 		r.shares[k.Namespace] = s.share
 		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.routes.
-		isPassthroughIngress := s.HandedOver && s.Listener == ""
+		isPassthroughIngress := s.HandedOver && s.Listener == "" // Only a TLSRoute has a Listener.
 		if isPassthroughIngress && !expired {
 			r.indexForHandover(k, s)
 		}
 	}
 }
 
-// indexForHandover adds a service to handoverServices, unless a better one has its address and server name.
+// indexForHandover adds a service to handoverServices, unless a service that takes precedence has the same address and server name.
 func (r *relay) indexForHandover(k Key, s *service) {
 	if r.handoverServices[k.Address] == nil {
 		r.handoverServices[k.Address] = servicesByName{}
@@ -204,7 +208,8 @@ func (r *relay) updateListeners() {
 			continue
 		}
 		li := r.ensureListener(s.port())
-		// A port that is shared by server name needs a placeholder service for the connections whose name has not been read yet.
+		// Services with a server name share their port. A new connection cannot be assigned to one of them until its ClientHello is read, so it
+		// first belongs to a placeholder service, li.unnamed. Set that up when the port gets its first service.
 		if s.ServerName != "" && len(li.services) == 0 {
 			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.unnamed.AcceptProxy = s.AcceptProxy
@@ -253,6 +258,7 @@ func (r *relay) removeExpired(now time.Time) {
 		backends = append(backends, s.split.backends...)
 	}
 	resume()
+	// Each balancer has its own lock, so this slow step can run while the loops work again.
 	for _, b := range backends {
 		b.balancer.expireBindings(now)
 	}
@@ -281,7 +287,8 @@ func (r *relay) status() Status {
 	return out
 }
 
-// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers.
+// descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers. The runtime files are included
+// even if they have no handler.
 func (r *relay) descriptors() map[int]watcher {
 	all := map[int]watcher{r.files.Lock: nil, r.files.Control: nil, r.files.Intake: nil}
 	for _, l := range r.loops {

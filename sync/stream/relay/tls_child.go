@@ -15,11 +15,11 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// tlsChild tracks the child process that encrypts and decrypts for the relay (package relaytls). Its fields may only be changed while
-// the event loops are paused.
+// tlsChild tracks the child process (package relaytls) that does TLS for the relay, which is headgate's stream process. Its fields may only
+// be changed while the relay's event loops are paused.
 type tlsChild struct {
-	args   []string
-	needed bool // whether the relay's current configuration uses TLS at all
+	args   []string // the arguments that start this binary as the child
+	needed bool     // whether the relay's current configuration uses TLS at all
 	// jobSocket is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
 	// tells the child to exit after its last connection.
 	jobSocket int
@@ -35,6 +35,8 @@ func (r *relay) superviseTLSChild() {
 	var running []int
 	for i, pid := range c.pids {
 		var status unix.WaitStatus
+		// Wait4 returns 0 for a child that is still running. Any other child is dropped from the list. Older children are expected to exit, so
+		// only the exit of the current one is handled.
 		switch exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
 		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
@@ -103,7 +105,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	}
 	relayEnd, childEnd := pair[0], pair[1]
 	defer closeFD(childEnd)
-	// The message has the hash of the settings and the preface. It carries the TLS socket, the plaintext socket and the settings file.
+	// The message's data is the hash of the settings, followed by the preface. Three descriptors are attached: the TLS socket, the child's end
+	// of the plaintext socket, and the settings file.
 	descriptors := unix.UnixRights(fd, childEnd, int(file.Fd()))
 	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), descriptors, nil, unix.MSG_NOSIGNAL); err != nil {
 		closeFD(relayEnd)
@@ -112,8 +115,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	return relayEnd, nil
 }
 
-// tlsSettings holds the TLS settings of one listener or backend identity. They are passed to the child in an in-memory file (memfd),
-// which is created for the first connection that needs it.
+// tlsSettings holds the TLS settings for one Gateway listener, or for connecting to backends. The latter kind is called an identity. The
+// settings are passed to the child in an in-memory file (memfd), which is created for the first connection that needs it.
 type tlsSettings struct {
 	relaytls.Settings
 

@@ -1,6 +1,7 @@
-// Package relayproc is the part of the daemon that configures the stream process (package relay), which proxies TCP, UDP and TLS. It
-// turns the model into a table, which is the configuration of that process, and stores and sends the table. It also reports the
-// streams that are not served and, in managed mode, starts the process.
+// Package relayproc is the part of the daemon that configures the stream process, which proxies TCP, UDP and TLS. The package relay
+// implements that process. relayproc turns the model into a table, which is the configuration of the process, and stores and sends the
+// table. It also reports the streams that are not served. On a host where systemd does not run the process (managed mode), it starts the
+// process too.
 package relayproc
 
 import (
@@ -38,19 +39,20 @@ type Config struct {
 	Dir, File string
 	// AccessLog returns the path of the access log for streams.
 	AccessLog func() string
-	// Managed makes the daemon start the process itself. It is nil if systemd runs the process; onDaemonExit and createAccessLog then
-	// do nothing.
+	// Managed makes the daemon start the process itself. It is nil if systemd runs the process. Its methods onDaemonExit and createAccessLog
+	// may still be called then, and do nothing.
 	Managed *Managed
 	Log     *slog.Logger
 }
 
 // Supervisor keeps the stream process in sync with the desired table. It is safe for concurrent use.
 type Supervisor struct {
-	cfg           Config
-	wake, changed chan struct{} // capacity 1: one pending signal is enough
+	cfg Config
+	// wake makes Run sync at once, and changed is the channel that Changed returns. Each has capacity 1, because one pending signal is enough.
+	wake, changed chan struct{}
 
 	mu           sync.Mutex    // guards the next six fields
-	startupTable *desiredTable // the table from the file, until the first Apply
+	startupTable *desiredTable // the table from the file, for ExcludeStoredPeers; nil after the first Apply
 	desired      *desiredTable
 	streamErrors map[relay.Key]string // why each failing stream is not served
 	failures     int                  // consecutive failed syncs
@@ -58,14 +60,14 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	lastAttempted, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
-	storeFailed           bool
-	settledEmpty          *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
+	lastAttempted, stored *desiredTable // the table that was last sent, successfully or not, and the table that the file has
+	storeFailed           bool          // the last write to the file failed, which has been logged
+	settledEmpty          *desiredTable // a table without streams that needs no more syncs, because the process has it or is not running
 }
 
 // desiredTable is one version of the table that the stream process should serve.
 type desiredTable struct {
-	relay.Table
+	relay.Table                  // the table to serve, without the dropped streams
 	requested        relay.Table // the table before any streams were dropped
 	encoded          []byte
 	hash             string
@@ -114,13 +116,15 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	// Add the certificates. If a Secret is broken, its certificate comes from the previous table.
 	addTLS(&t, m, previousTable)
 	isFirstApply := previous == nil || previous.fromDisk
-	if isFirstApply || !reflect.DeepEqual(previous.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
+	// Compare before encoding, which costs more. DeepEqual is fast here, because it recognizes unchanged slices by their pointers.
+	if isFirstApply || !reflect.DeepEqual(previous.requested, t) {
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
 	}
 	tried := supervisor.desired.firstAttemptDone
 	responsive := supervisor.failures == 0
 	supervisor.mu.Unlock()
+	// Do not wait for a process whose last sync has failed.
 	if responsive {
 		select {
 		case <-tried:
@@ -139,7 +143,7 @@ func (supervisor *Supervisor) Run(ctx context.Context) error {
 			supervisor.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), supervisor.cfg.Dir)
 			return nil
 		case <-supervisor.wake:
-		case <-tick.After(time.Second):
+		case <-tick.After(time.Second): // fires at the next full second
 		}
 	}
 }
@@ -169,10 +173,11 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
-	// If the process may already have this table, ask it. status.Table is the hash of the table that it serves.
+	// If this table was sent before, or comes from the file, the process may already have it. So ask first. status.Table is the hash of the
+	// table that the process serves, or "" if it has none.
 	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
-			// A table from the file must not replace the table of a running process, which is at least as new.
+			// The file only serves to start a process that has no table. A table that the process already serves is at least as new.
 			keepRunningTable := want.fromDisk && status.Table != ""
 			if status.Table == want.hash || keepRunningTable {
 				return status, nil
@@ -296,6 +301,7 @@ func (supervisor *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
 		problems = append(problems, problem.Problem{
 			Effect: problem.LeftOut,
 			Object: objectOf(key, s), Reason: problem.StreamNotServed,
+			// key.Place says where clients connect, such as "tcp 192.0.2.1:25".
 			Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), reason),
 		})
 	}

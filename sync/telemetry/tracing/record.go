@@ -12,7 +12,8 @@ import (
 
 // record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID for the last attempt.
+	// Traceparent is the W3C header that the backend has received. It has the trace ID, and a span ID. That span ID is given to the span of
+	// the last attempt to reach a backend, which thereby becomes the parent of the backend's spans.
 	Traceparent       string
 	ClientTraceparent string // the client's header; empty unless the proxy has continued the client's trace
 	TraceState        string // the tracestate header
@@ -22,9 +23,10 @@ type record struct {
 	// PickTimes has two times for each attempt: when the load balancer began to choose an endpoint, and when it was done. They are
 	// microseconds since the start of the request. The list is usually empty if the request was not sampled on arrival.
 	PickTimes []int64
-	// RouteLabel identifies the matched route, in the format of a metrics label.
+	// RouteLabel identifies the route that has matched the request. It encodes the host, the Kubernetes object and the Service.
 	RouteLabel string
-	// The histogram of request durations has counted the request with these values. The label may be that of a canary route.
+	// MetricsLabel and MetricsSeconds are the route and the duration under which the metrics have counted the request. The daemon uses them to
+	// link the right histogram bucket to this trace. MetricsLabel has the format of RouteLabel, but names the canary if one was chosen.
 	MetricsLabel   string
 	MetricsSeconds float64
 
@@ -39,7 +41,8 @@ type record struct {
 	Upstream, Pool string
 	// These fields hold nginx's $upstream_* variables, which are lists with one value per attempt.
 	Peers, Statuses, ConnectTimes, HeaderTimes, ResponseTimes string
-	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer refused the last attempt.
+	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer gave up in the last attempt, without choosing an
+	// endpoint.
 	PeerMark string
 	// FailureReason is the reason why the request failed, or empty.
 	FailureReason string
@@ -61,7 +64,7 @@ func parseRecord(line []byte) (*record, bool) {
 		&r.HeaderTimes, &r.ResponseTimes,
 		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.TraceState, &r.FailureReason,
 	} {
-		if value, after, whole := strings.Cut(rest, "\r"); whole {
+		if value, after, whole := strings.Cut(rest, "\r"); whole { // without its "\r", the field is truncated
 			*field, rest = value, after
 		}
 	}
@@ -160,7 +163,7 @@ func splitUpstreamList(list string) perAttemptList {
 	return strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 }
 
-// ofAttempt returns "-", as nginx writes a missing value, if the list is too short.
+// ofAttempt returns the value for attempt i. If the list is too short, it returns "-", which is how nginx writes a missing value.
 func (l perAttemptList) ofAttempt(i int) string {
 	if i < len(l) {
 		return l[i]
@@ -182,9 +185,11 @@ func (r *record) attempts() []attempt {
 	end := r.DurationMicros
 	for i := last; i >= 0; i-- {
 		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: end}
+		// a.peer stays invalid if the attempt had no endpoint. Either the load balancer gave up, or nginx used a local Unix socket that responds
+		// with 503. The name of that socket does not parse as an address.
 		refusedByBalancer := i == last && strings.HasSuffix(r.PeerMark, "-")
 		if !refusedByBalancer {
-			a.peer, _ = netip.ParseAddrPort(peers[i]) // fails for the pool's fallback server, which responds with 503
+			a.peer, _ = netip.ParseAddrPort(peers[i])
 		}
 		a.status, _ = strconv.Atoi(statuses.ofAttempt(i))                // 0 for "-"
 		seconds, _ := strconv.ParseFloat(responseTimes.ofAttempt(i), 64) // 0 for "-"
@@ -192,8 +197,8 @@ func (r *record) attempts() []attempt {
 		a.pickStart, a.begin = end-durationMicros, end-durationMicros
 		if hasExactStartTimes {
 			a.pickStart, a.begin = r.PickTimes[2*i], r.PickTimes[2*i+1]
-			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored,
-			// because nginx's clock is that coarse.
+			// With an exact start, the attempt's duration also gives its real end. That can be well before `end`, because a slow client may still be
+			// reading the buffered response. A gap of up to 10 ms is ignored, because nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000
 			if measuredEnd := a.begin + durationMicros; end-measuredEnd > maxIgnoredGapMicros {
 				a.end = measuredEnd

@@ -90,7 +90,7 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 	request := r.requestSpan(m, globalNameTemplate)
 	spans := []span{request}
 	attempts := r.attempts()
-	reason := "first"   // why the next attempt was made
+	reason := "first"   // why the next attempt was made: "first", "redirect", or the error type of the attempt before it
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
 	for i, try := range attempts {
 		pick := r.newSpan("pick", kindInternal, request.id, try.pickStart, try.begin)
@@ -108,24 +108,26 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 		}
 		pick.attributes.addString("headgate.peer", try.peer.String())
 		s := r.attemptSpan(try, request.id)
-		s.attributes.addInt("http.request.resend_count", i)
+		s.attributes.addInt("http.request.resend_count", i) // left out for the first attempt, because addInt skips 0
 		s.attributes.addString("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
 		// A further attempt is either a retry after this attempt's error, or follows an internal redirect in nginx.
 		reason = cmp.Or(try.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
-	// nginx builds the backend request once, so all attempts send the same span ID in traceparent. The last attempt gets that ID, and
-	// thereby becomes the parent of the backend's spans.
+	// The proxy has already sent one span ID in the header traceparent, and the receivers use it as the parent of their own spans. So one of
+	// our spans must get that ID, r.lastAttemptID. nginx builds the backend request only once, so all attempts have sent the same ID, and it
+	// goes to the last one.
 	if lastClientSpan > 0 {
 		spans[lastClientSpan].id = r.lastAttemptID
 	} else if len(attempts) == 0 {
-		spans[0].id = r.lastAttemptID // there was no attempt, but an auth server may have received the ID
+		spans[0].id = r.lastAttemptID // No backend was tried, but an authentication server may have received the ID. Use the request's span.
 	}
 	return spans
 }
 
-// method returns the value of the attribute http.request.method, and the form of the method that is used in span names.
+// method returns the value of the attribute http.request.method, and the form of the method that is used in span names. For an unknown
+// method, the conventions prescribe "_OTHER" and "HTTP".
 func (r *record) method() (attribute, name string) {
 	switch r.Method {
 	case "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY":
@@ -134,6 +136,7 @@ func (r *record) method() (attribute, name string) {
 	return "_OTHER", "HTTP"
 }
 
+// requestSpan returns the server span, which covers the whole request. m is the proxy's configuration, and may be nil.
 func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	// A label encodes a route's host, Kubernetes object and Service. Prefer MetricsLabel, which names the canary if one was chosen.
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.RouteLabel))
@@ -181,6 +184,7 @@ func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	return s
 }
 
+// attemptSpan returns the client span for one attempt to reach a backend.
 func (r *record) attemptSpan(try attempt, parent []byte) span {
 	method, name := r.method()
 	s := r.newSpan(name, kindClient, parent, try.begin, try.end)
@@ -196,8 +200,9 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. errorType returns a number
-	// only for a status from the backend, also for one that made nginx retry.
+	// Report the status only if the backend has sent it, and not if nginx has generated a 502 or 504 itself. Usually try.responded says so.
+	// But it is false if the backend's status, such as 503, has made nginx retry. That case can be recognized by the error type, which is then
+	// the status as text, and not a word such as "timeout".
 	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
 	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
@@ -221,20 +226,22 @@ func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey
 		}
 		return written
 	})
-	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "") // the cut may have split a character
 }
 
-// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record only has the
-// route's label, which all paths with the same object and backend share, so the request's path is matched against these again. The
-// result is "" if the match is ambiguous, for example between several regular expressions.
+// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record does not name
+// that path. It only has the route's label, which is the same for all paths with the same object and backend. So the request's path is
+// matched against those paths again. The result is "" if the match is ambiguous, for example between several regular expressions.
 func (r *record) matchedPath(m *model.Model) string {
 	if m == nil || r.RouteLabel == "" {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
-	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Search both.
+	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. m.Hosts is sorted by keys such as
+	// "shop.example" and "shop.example/LISTENER", and a name such as "shop.example.org" sorts between those two. So search twice: from the key
+	// of the Ingress host, and from a key just before those of the listeners.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
-		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
+		at, _ := model.FindHost(m.Hosts, startKey) // the index of the first host at or after the key
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {
 				break
@@ -253,7 +260,7 @@ func (r *record) matchedPathInHost(h *model.Host) string {
 	requestPath, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
 	cleaned := path.Clean(requestPath) + "/"
 	var regexes []string
-	var label []byte
+	var label []byte // a buffer that is reused for each route
 	wanted := []byte(r.RouteLabel)
 	for _, route := range h.Routes {
 		label = traffic.AppendLabel(label[:0], h.Name, route.Source)

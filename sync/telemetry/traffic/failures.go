@@ -21,8 +21,8 @@ const (
 	// the time to look it up.
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
-	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only
-	// half of the routes map.
+	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, get a new entry in
+	// the routes map only while it is less than half full. So there is always room for real faults.
 	maxRemembered = 10_000
 	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
@@ -35,13 +35,13 @@ type failureGroup struct {
 	Route  string         `json:"route"`  // the label of the route
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
-	// Endpoints is the set of backend addresses at which the requests failed. It is set only for the class failure.Fault.
+	// Endpoints is the set of backend addresses at which the requests failed. It is set only if the reason is a fault (see class).
 	Endpoints map[string]bool `json:"endpoints"`
 	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.
 	Overflow bool            `json:"overflow"`
 	Samples  []failureSample `json:"samples"`
 
-	class failure.Class // derived from Reason; a Fault means that something is broken, while Routine covers failures such as 404
+	class failure.Class // derived from Reason: Fault means that something is broken, and Routine covers normal failures such as 404
 }
 
 // failureSample describes one failed request. Most of its strings come from the client, and cannot be trusted.
@@ -77,7 +77,8 @@ type routeAndReason struct {
 	reason failure.Reason
 }
 
-// failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer, indexed by step number.
+// failureCounts counts the failures of one route and reason in each 10-second step. steps is a ring buffer. The slot for a step is its
+// number modulo recentSteps, and each slot stores the number of the step that it currently holds.
 type failureCounts struct {
 	steps         [recentSteps]struct{ number, count uint32 }
 	lastFailureAt time.Time
@@ -106,7 +107,7 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 		h.endpoints = map[string]endpointFailure{}
 		h.unroutedHostnames = map[string]time.Time{}
 	}
-	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // the clock may have been set back
+	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // Abs also expires entries after the clock was set back.
 	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.lastFailureAt) })
 	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
 	maps.DeleteFunc(h.unroutedHostnames, func(_ string, at time.Time) bool { return expired(at) })
@@ -120,6 +121,7 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	}
 }
 
+// count adds a group's failures to the counter of its route and reason. It drops them if that needs a new entry and the map is full.
 func (h *failureHistory) count(at time.Time, group failureGroup) {
 	key := routeAndReason{group.Route, group.Reason}
 	if h.routes[key] == nil {
@@ -164,8 +166,8 @@ func (m *Meter) Failures() []failure.Summary {
 	return m.summarizeFailures(maxRemembered)
 }
 
-// summarizeFailures returns at most limit summaries. Recent counts the last five minutes, and Failed only the current window of 30 to
-// 40 seconds. The caller holds m.mu.
+// summarizeFailures returns at most limit summaries. In each summary, Recent counts the failures of the last five minutes, and Failed only
+// those of the last 30 to 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 	currentStep := stepOf(m.polledAt)
 	for key, counted := range m.failures.routes {
@@ -188,7 +190,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			totalsInWindow := ring(routeSteps[:]).sumWindow(currentStep)
 			s.Requests = uint64(totalsInWindow.Requests)
 		}
-		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
+		s.Requests = max(s.Requests, s.Failed) // The two counts arrive in separate reports, so Failed can be ahead.
 		if s.Recent > 0 {
 			list = append(list, s)
 		}
@@ -221,7 +223,8 @@ func (m *Meter) WasUnrouted(host string) bool {
 	return found
 }
 
-// sharedFailures returns the failures that this host sends to the other edge hosts of its group, and their size in JSON.
+// sharedFailures returns the failures that this host sends to the other edge hosts of its group, and their size in JSON. It returns as many
+// as fit into 8 KiB.
 func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
 	const maxBytes = 8 << 10
 	for _, s := range m.summarizeFailures(listedFailures) {
@@ -256,7 +259,8 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 			sums[k] = s
 		}
 	}
-	// The sums above count only the requests of hosts that have reported failures. Use the total of all hosts where it is known.
+	// So far, Requests lacks the hosts on which the route has not failed, because they sent no summary for it. routes has the total of all
+	// hosts, but only for the top routes. Use that total where it is known.
 	requests := map[RouteKey]uint64{}
 	for label, sum := range routes {
 		requests[ParseLabel(label)] = uint64(sum.Requests)

@@ -43,6 +43,7 @@ func (c Client) Dial(ctx context.Context) (net.Conn, error) {
 	if c.Protocol == HTTP1 {
 		return dialer.DialContext(ctx, "tcp", c.Proxy)
 	}
+	// Offer only X25519, which costs less CPU time than Go's default post-quantum key exchange.
 	config := &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
 	if c.Protocol == HTTP2 {
 		config.NextProtos = []string{"h2"}
@@ -100,14 +101,14 @@ func (s Session) send(ctx context.Context, method, application string, body io.R
 	return err
 }
 
-// Get sends a request over a new connection, which is the hardest case for a full proxy.
+// Get sends a request over a new connection. That is the hardest case for a proxy that is running out of connections.
 func (c Client) Get(ctx context.Context, application string) error {
 	session := c.NewSession()
 	defer session.Close()
 	return session.Get(ctx, application)
 }
 
-// WebSockets are open connections to the healthy application.
+// WebSockets are open connections to the test application Healthy, at the host "healthy.test".
 type WebSockets []net.Conn
 
 // OpenWebSockets opens count WebSockets, one after the other. After an error, it also returns the WebSockets opened so far.

@@ -26,7 +26,8 @@ import (
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, accessRulesChanged := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// With followOldGateway, headgate watches for edits not only to access rules, but also to the originals of converted routes.
+	// A migration may have converted the old gateway's routes (the "originals") into routes for headgate. With the setting followOldGateway,
+	// headgate also looks for later edits to the originals.
 	if st.Options.MigrationMappings.FollowOldGateway {
 		oldGatewayChanged := accessRulesChanged || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
@@ -42,7 +43,8 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
-	// In the rare case that a fingerprint has started or stopped matching, drop the cached results, and evaluate everything again.
+	// Verify the cached fingerprints against the new objects. In the rare case that a result has changed, drop the whole cache, and evaluate
+	// all objects again.
 	for fingerprints, cachedResult := range st.policies.mismatchByFingerprints {
 		if objects.Verify(fingerprints) != cachedResult {
 			st.policies.mismatchByFingerprints = nil
@@ -71,8 +73,9 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// Replaces holds the confirmed fingerprints. An ordinary reference has none, and its UnappliedEdit is "" too. UnappliedEdit is set
-	// only in the placeholder references that make a route fail closed after followEdits has detected an edit.
+	// ref.Replaces holds the fingerprints to verify. Without them, the result is ref.UnappliedEdit. That is "" for an ordinary reference. But
+	// if followEdits has found an edit that headgate cannot apply, each affected route gets an extra reference whose UnappliedEdit describes
+	// the edit. Returning that text makes the route fail closed.
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
@@ -84,9 +87,8 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	return mismatch
 }
 
-// isConfirmedWaiver reports whether a reference comes from a mapping that drops foreign access rules without
-// naming a policy in their place.
-// It returns false if those rules have changed since the administrator confirmed that.
+// isConfirmedWaiver reports whether a reference is a waiver that still holds. A waiver is a mapping without a policy: in the example above,
+// the administrator would decide that the route needs no password at all. The waiver stops holding when the fingerprint no longer matches.
 func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}
 	isValid := ref.Invalid == ""
@@ -117,8 +119,9 @@ func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[sn
 	return byService
 }
 
-// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, because they are
-// nearest to the backend. a.backendPolicies is the result of policiesOfBackends.
+// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, and so count as the
+// most specific ones. An attacher applies policies to one object, a.version, and a.backendPolicies is the result of policiesOfBackends for
+// that object.
 func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
 	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {

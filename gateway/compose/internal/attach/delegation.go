@@ -20,8 +20,9 @@ import (
 // With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
 // namespace blog". This file enforces that for routes, Ingresses and TLS streams.
 //
-// An attacher applies the policies to one object, a.version. They come from three places: headgate.yaml (a.defaults), the Gateway, and
-// the object's own references. The types of package claim hold the hosts, paths and streams that the object asks for.
+// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute. The policies come from three places:
+// headgate.yaml (a.defaults), the Gateway, and the object's own references. The types of package claim hold the hosts, paths and streams
+// that the object asks for.
 
 // findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
 // Unusable policies are skipped, because they already make all paths fail closed.
@@ -41,9 +42,9 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 
 // enforceRouteDelegation disables the matches of a route that lie outside the paths delegated to its namespace.
 //
-// For example, the namespace blog has only /blog, but writes a match for /shop. That match must take no requests from the namespace shop.
-// It is marked as invalid instead of being deleted, because it may carry an access check. Deleting it could let its requests fall through
-// to a less protected match of the namespace blog.
+// For example, the namespace blog has only /blog, but writes a match for /shop. The requests for /shop then go to a matching rule of
+// another namespace, or fail if there is none. The match is marked as invalid instead of being deleted, because it may carry an access
+// check. Without the match, its requests could fall through to another match of the namespace blog that has no check.
 func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
@@ -53,7 +54,8 @@ func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	if delegations == nil {
 		return
 	}
-	// Hosts with the same paths and the same delegations share the result.
+	// The hosts of a route usually share one slice of paths, which sliceIdentity identifies by its address. If the hosts also have the same
+	// delegations, compute the result only once.
 	var delegationsKey strings.Builder
 	for _, d := range delegations {
 		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
@@ -116,20 +118,23 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	}
 }
 
-// hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
+// hasUnknownDelegation reports whether the delegations of a referenced policy are unknown, because the policy is missing or invalid.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	if a.isConfirmedWaiver(ref) { // The reference names no policy. It only waives an access rule of a gateway that headgate replaces.
+	// In a migration from another gateway product, the administrator can drop an access rule of that product without replacing it. Such a
+	// "waiver" is a reference that names no policy. So it is not a missing policy, and has no delegations.
+	if a.isConfirmedWaiver(ref) {
 		return false
 	}
 	policy := a.policies.byKey[ref.Key]
 	if policy == nil {
 		return true
 	}
-	// The delegations of an invalid policy are still known if its last good version is served.
+	// An invalid policy counts as unknown only if no last good version is served in its place.
 	return policy.status.Served == nil && policy.newest.Invalid
 }
 
-// disableMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
+// disableMatch disables a match that covers a path that is not delegated to the namespace. It records a problem with advice. path is an
+// example of such a path, for the message.
 func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
 	why := delegation.DenialMessage(a.version.Meta.Namespace, path)
 	advice := ""
@@ -151,8 +156,9 @@ func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationR
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
-// enforceIngressDelegation removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
-// Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
+// enforceIngressDelegation removes a hostname or alias from an Ingress unless the whole host is delegated to the Ingress's namespace. A
+// part of the host is not enough, because an Ingress takes the whole hostname away from Gateway API routes, and also affects the other
+// Ingresses on that host.
 func (a *attacher) enforceIngressDelegation(hosts []claim.Host) []claim.Host {
 	a.delegatingPolicies = a.findDelegatingPolicies(nil) // An Ingress has no Gateway to inherit policies from.
 	if a.delegatingPolicies == nil {

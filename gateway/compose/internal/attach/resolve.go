@@ -41,13 +41,14 @@ type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// referrers maps a policy to the objects that reference it. It includes references to policies that do not exist.
 	referrers map[snapshot.Key]map[*core.Entry]struct{}
-	// targets holds the objects that policies select with targetRefs, by the policy's namespace and name. It is usually empty:
-	// headgate does not support targetRefs, so such a policy is invalid and its targets fail closed.
+	// targets holds the objects that policies select with a field such as targetRefs, by the policy's namespace and then its name. It is
+	// usually empty, because headgate does not support such fields. The policy is then invalid, and the selected objects fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes caches the size in bytes of each shared value and IP list (see resolvedPolicy), by namespace and name, for the memory quota.
 	sizes map[string]map[string]int64
-	// mismatchByFingerprints is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
-	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
+	// mismatchByFingerprints is used in a migration from another gateway product. There, a policy can replace that product's access rules,
+	// such as a Traefik Middleware, and headgate.yaml records their hashes (fingerprints). This map caches, for each set of recorded hashes, a
+	// message that says how the rules have changed since. The message is "" if they are unchanged.
 	mismatchByFingerprints map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError     string
@@ -82,7 +83,8 @@ func (p *resolvedPolicy) strength() claim.Strength {
 	return p.status.Served.Strength
 }
 
-// hasSameEffect reports whether both policies would produce the same routes. Either may be nil.
+// hasSameEffect reports whether two resolved states of a policy would produce the same routes. Either may be nil. It also compares
+// ShareWith of the newest versions: while no version is served, that list decides which namespaces may reference the policy.
 func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
 	if p == nil || other == nil {
 		return p == other
@@ -102,14 +104,15 @@ func (st *Stage) MarkAll() {
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.LastSnapshot.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	// In the first build, also check the policies restored after a restart, because they may have been deleted meanwhile.
+	// After a restart, lastGoodPolicies holds the policies that were restored from disk. One of them may have been deleted while the daemon
+	// was down, and is then in neither snapshot. So mark all of them in the first build, in which byKey is still empty.
 	if len(st.policies.byKey) == 0 {
 		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
 		}
 	}
-	st.recheckTargetsIfGatewaysChanged(s)
-	st.updateForeignObjects(s) // the access rules of other gateway products, which policies can replace
+	st.recheckTargetsIfGatewaysChanged(s) // the selector in a policy's targets may match a changed Gateway
+	st.updateForeignObjects(s)            // the access rules of other gateway products, which policies can replace
 	st.updateReadError(s)
 }
 
@@ -135,7 +138,8 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 // Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
 // the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
-	// Mark the policies whose Secrets or Services have changed. EachDependent also visits hosts and routes, which are skipped here.
+	// Mark the policies whose Secrets or Services have changed. EachDependent visits each host, route and policy (a core.Unit) that uses a
+	// changed Secret or Service. Only the policies matter here.
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
 			if key, ok := u.Policy(); ok {
@@ -153,7 +157,7 @@ func (st *Stage) Resolve() {
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.referrers[key])
 		}
 		collection.Store(&st.policies.staleStatuses, key, struct{}{})
-		st.AllProblems.Set("policy", key.String(), problems)
+		st.AllProblems.Set("policy", key.String(), problems) // replaces the problems that the last build found in this policy
 	}
 	st.Inputs.DirtyPolicies = nil
 	for namespace := range changedNamespaces {
@@ -164,7 +168,7 @@ func (st *Stage) Resolve() {
 // replacePolicy stores a newly resolved policy, and updates the indexes that refer to it. previous is nil for a new policy, and next is
 // nil for a deleted policy.
 func (st *Stage) replacePolicy(key snapshot.Key, previous, next *resolvedPolicy) {
-	st.setTargets(key, next)
+	st.setTargets(key, next)      // updates st.policies.targets
 	st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
 	delete(st.policies.byKey, key)
 
@@ -209,7 +213,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	}
 	problems := slices.Clone(policy.newest.Problems)
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.WithOutcome(outcome) })
-	policy.status.Invalid = firstError(problems)
+	policy.status.Invalid = firstError(problems) // a mistake in the policy itself
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
 	const noHostName = ""
@@ -217,11 +221,12 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	if policy.status.Served != nil {
 		resolveBlocks(builder, policy)
 	}
-	policy.status.Unresolved = firstError(builder.Problems)
+	policy.status.Unresolved = firstError(builder.Problems) // an unusable reference, such as a missing Secret
 	policy.sharedValues, policy.ipLists = builder.TakeValues()
 	policy.recordProviders(builder.Problems)
 	policy.recordSessionCheck()
-	policy.otherDependencies = new(builder.Done(&model.Host{})) // Done expects the built host, but a policy has none.
+	// Done returns the dependencies that the builder has recorded. It expects the host that was built, but a policy has none.
+	policy.otherDependencies = new(builder.Done(&model.Host{}))
 	return policy, append(problems, builder.Problems...)
 }
 
@@ -239,8 +244,8 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 	return nil
 }
 
-// newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. The builder creates
-// an environment only for a path of an object, so it gets an empty placeholder path that belongs to the policy.
+// newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. builder.Env needs a path
+// of an Ingress or route, which a policy does not have. So newPolicyEnv passes an empty placeholder path that belongs to the policy.
 func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *filter.Env {
 	placeholder := &routing.ClaimedPath{
 		Entry:   &core.Entry{Parsed: policyObject, Served: policyObject},
@@ -252,8 +257,9 @@ func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *fil
 	return env
 }
 
-// resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
-// any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
+// resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, it sets policy.status.Served to
+// nil, so that the policy's routes fail closed. Any other block that fails is only left out. resolveBlocks continues after an error, so
+// that all referenced objects are watched and all problems reported.
 func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	// Wrap the policy in the type that represents Ingresses and routes, so that problems can be reported against it in the same way.
 	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyStub{}}
@@ -289,8 +295,8 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	}
 }
 
-// resolveFilters resolves every filter, even after an error, and returns the first error. A large filter is stored separately, so
-// that the routes of the policy need not each carry a copy.
+// resolveFilters resolves every filter, even after an error, and returns the first error. StoreIfLarge moves a large filter into the shared
+// values, so that the routes of the policy need not each carry a copy.
 func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter.Filter, firstErr error) {
 	for _, f := range filters {
 		if resolver, ok := f.(filter.Resolver); ok {
@@ -322,7 +328,8 @@ func firstError(problems []problem.Problem) problem.Problem {
 	return problem.Problem{}
 }
 
-// SetUsedPolicies records which policies an object references, replacing the previous list.
+// SetUsedPolicies records which policies an object references, replacing the previous list. The status of a policy has the number of its
+// users, so the statuses of both the old and the new policies become stale.
 func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 	policies := &st.policies
 	for _, key := range e.Policies {
@@ -355,7 +362,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 		if resolved := policies.byKey[key]; resolved != nil {
 			next = new(resolved.status)
 			next.Users = len(policies.referrers[key])
-			if resolved.quotaProblem.Reason != "" {
+			if resolved.quotaProblem.Reason != "" { // The policy exceeds the memory quota, so no version is served.
 				next.Served = nil
 				next.Unresolved = resolved.quotaProblem
 			}
@@ -377,6 +384,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 // LastGoodVersions returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
 func (st *Stage) LastGoodVersions() (lastGood []*snapshot.EdgePolicy) {
 	for key, last := range st.lastGoodPolicies {
+		// Skip a policy whose last good version is its newest version, because the daemon reads that version from the cluster anyway.
 		if current := st.policies.byKey[key]; current == nil || current.newest != last {
 			lastGood = append(lastGood, last.EdgePolicy)
 		}
@@ -418,7 +426,7 @@ func (policyStub) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: name, Field: "spec"}
 }
 
-// MarkIfPluginsChanged marks all policies to be resolved again if a plugin has changed.
+// MarkIfPluginsChanged marks all policies to be resolved again if a Lua plugin has changed, because any policy may use that plugin.
 func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
 	if !slices.Equal(st.Inputs.LastSnapshot.Plugins, s.Plugins) {
 		st.MarkAll()

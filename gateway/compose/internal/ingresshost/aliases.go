@@ -21,16 +21,18 @@ import (
 // A core.Entry is the build state of one Ingress. Its field Served is the version in use: the newest one, or the last good version
 // while the newest is invalid. An AliasClaim is the request of one Ingress for one alias.
 
-// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests.
-// ingressesWithRule have a rule for that hostname, which always wins over an alias.
+// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests. ingressesWithRule
+// are the Ingresses that have a rule for that hostname. Such a rule always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
 	var winner *core.AliasClaim
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
-	for _, alias := range st.Inputs.AliasClaimsByHost[key] {
+	for _, alias := range st.Inputs.AliasClaimsByHost[key] { // oldest first
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
+		// why is the reason for rejecting the request, or "". Once there is a winner, a request is only accepted if it asks for the same thing.
+		// It then adds nothing to the host, so WhyAliasRefused need not examine it.
 		why := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
 		if why == "" && winner == nil {
 			why = st.WhyAliasRefused(alias)
@@ -42,8 +44,8 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 			continue
 		}
 		problems = append(problems, aliasConflictWarning(alias, why))
-		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. The Service would then be open
-		// under that name. Record the conflict, so that a later stage looks for such a gap in the protection.
+		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. Clients could then reach the Service
+		// under that name without the login. Record the conflict, so that a later stage can reject or report such requests.
 		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
 		hasAccessChecks := alias.Entry.AccessFingerprint != ""
 		if wouldServeContent && hasAccessChecks {
@@ -85,7 +87,8 @@ func aliasConflictWarning(a core.AliasClaim, why string) problem.Problem {
 		"%s: the name %q is not used: %s", setting.Title, a.Name, why))
 }
 
-// WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may.
+// WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may. An alias that only redirects copies
+// nothing, and is always allowed.
 func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	if alias.Redirect {
 		return ""
@@ -101,7 +104,7 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 		if e != alias.Entry {
 			ingress := e.Served
 			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).WhenServed
-			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
+			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes // Count only the paths, and not the fixed size of a host.
 		}
 	}
 	if bytesOfOtherIngresses > core.AliasAllowance {
@@ -128,7 +131,8 @@ func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Rou
 	return cached // All routes are equal, so the aliases can share the slice too.
 }
 
-// buildAlias builds the virtual host of an alias. ib is a build of the original host, and ib.entries are that host's Ingresses.
+// buildAlias builds the virtual host of an alias. ib is a new build of the original host, and ib.entries are that host's Ingresses. For a
+// copy, the original host is built once more under the name of the alias.
 func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoutes) Built {
 	var out Built
 	if alias.Redirect {
@@ -140,8 +144,8 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
 	}
 	out.Host.Name = alias.Name
-	// The alias needs its own certificate. Choose it as for a separate host with the alias's name, whose Ingresses are those of the
-	// original host that are in the namespace that has requested the alias.
+	// The alias needs its own certificate. Choose it in a second build, as if the alias were a host of its own. That build sees only those
+	// Ingresses of the original host whose namespace has requested the alias.
 	namespace := alias.Entry.Served.Meta.Namespace
 	certificateBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
 	certificateBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool {

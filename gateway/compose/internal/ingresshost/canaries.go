@@ -27,7 +27,7 @@ import (
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
 	maxCanaries = 100
-	// defaultCookieName is used when model.Cookie.Name is empty.
+	// defaultCookieName is the name of the sticky-session cookie if the annotations set none.
 	defaultCookieName = "INGRESSCOOKIE"
 	// markDigits is the length of the hash that identifies a canary in a sticky-session cookie.
 	markDigits = 8
@@ -53,12 +53,13 @@ func (c *candidate) canaryKey() canaryKey {
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
-	// The strength Selects stands for a login or an allow-list. Rate limits and deny-lists are weaker.
+	// StrengthOf ranks the access control of the EdgePolicies. Selects stands for a login or an allow-list, and rate limits and deny-lists
+	// rank lower.
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyAccessFingerprint) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
 
-// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
+// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of mainPaths, the paths that the host serves.
 func (ib *ingressBuild) indexCanaries(mainPaths []candidate) {
 	entries := ib.Inputs.CanariesByHost[ib.key]
 	if len(entries) == 0 {
@@ -130,12 +131,13 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 			continue
 		}
 		canaryFilter.List = append(canaryFilter.List, target)
-		totalShare += float64(target.Weight) / float64(target.Total)
+		totalShare += float64(target.Weight) / float64(target.Total) // for example, 10 of 100
 		if totalShare > maxShare && target.Weight > 0 {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.Version.Canary.HasAccessControl && main.isPublic() { // The canary has access control annotations of its own.
+		// The access control annotations of a canary are ignored. The canary is still used, so warn if its requests pass no check at all.
+		if c.Version.Canary.HasAccessControl && main.isPublic() {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
@@ -145,8 +147,9 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 	}
 }
 
-// checkCanaryAccessControl returns false, and reports a problem, if a canary asks for more protection than its main path has.
-// A canary's requests pass only the access control of the main Ingress, so using such a canary would expose its backend.
+// checkCanaryAccessControl returns false, and reports a problem, if the canary c must not be used. A canary's requests pass only the access
+// control of the main Ingress. So the canary is left out if it relies on an nginx snippet or on an EdgePolicy for protection that the main
+// Ingress lacks. Other annotations for access control do not count here, and only get a warning in addCanaries.
 func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	if c.Version.Canary.SnippetRestrictsAccess && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
@@ -164,7 +167,8 @@ func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	return true
 }
 
-// buildCanary resolves the canary c of a main path, and returns false if it cannot be used.
+// buildCanary resolves the backend of the canary c. main is its main path, and route is the route of that path. It returns false if the
+// canary cannot be used.
 func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
 	if !ib.checkCanaryAccessControl(c, main) {
 		return canary.Canary{}, false
@@ -173,8 +177,9 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	if service == nil {
 		return canary.Canary{}, false
 	}
-	// The canary's Service may lead to a backend in another namespace, which trusts a header such as X-User because its own routes set
-	// that header after a login. Through this route, a client could forge it. So strip such headers, or else leave the canary out.
+	// An ExternalName Service can lead to a backend in another namespace. That backend may trust a header such as X-User, because its own
+	// routes set the header after a login. A client could forge the header by coming through this route instead. So make the route remove such
+	// headers. If it cannot, leave the canary out.
 	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
 	whyNotStripped := ib.StripForgeableHeaders(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
@@ -185,14 +190,16 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
 	mainPathIsRegex := main.matching == asUserRegex
-	if choice.Cookie && !mainPathIsRegex { // A regex cannot be the Path attribute of a cookie.
+	if choice.Cookie && !mainPathIsRegex { // The main path becomes the Path attribute of the sticky cookie, which cannot be a regex.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
+	// Variant distinguishes upstreams for the same Service port that have different balancing settings.
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
 	ib.UsedUpstreams = append(ib.UsedUpstreams, ref)
 	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
 	// Record where the canary comes from: kind, namespace, name, Service and port.
 	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
+	// With sticky sessions, the mark in the session cookie keeps a client on this canary.
 	if name := stickyCookieName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
 		target.Session = name
 		target.Mark = balancing.Cookie.Mark

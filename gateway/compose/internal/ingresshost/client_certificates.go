@@ -18,13 +18,17 @@ import (
 // An Entry is one of these Ingresses, and its field Served is the version in use. A candidate is one path of an Ingress.
 // A "requester" is an Ingress that asks for client certificates. ib.handshake.mutualTLSIngresses lists them, oldest first.
 //
-// All paths of a host share one TLS handshake. For example, if the Ingress shop/admin requires certificates on shop.example.com, the
-// paths of shop/web on that host require them too.
+// All paths of a host share one TLS handshake, so the host has only one CA. ib.handshake.usesHostCA is true for the requesters that name
+// this CA, and false for those that name a different or an unusable one.
+//
+// The request of one Ingress also applies to the others. For example, if the Ingress shop/admin requires certificates on shop.example.com,
+// the paths of shop/web on that host require them too.
 
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
 func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority {
-	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace) // In supplies the default namespace.
+	// The reference may omit the namespace. In then fills in the namespace of the Ingress.
+	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace)
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
 	}
@@ -33,7 +37,7 @@ func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority
 			fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name here", key, ingress.Meta.Namespace))
 		return nil
 	}
-	// Rebuild the host when the Secret changes, and have the daemon fetch the Secret by name.
+	// SeenSecrets makes the host be rebuilt when the Secret changes. BackendSecretKeys makes the daemon fetch the Secret by name.
 	ib.SeenSecrets = append(ib.SeenSecrets, key)
 	ib.BackendSecretKeys = append(ib.BackendSecretKeys, key)
 	secret := ib.Inputs.Secrets[key]
@@ -63,17 +67,17 @@ func clientCAProblem(ingress *versions.Version, reason problem.Reason, message s
 	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).WithOutcome(problem.PathsClosed)
 }
 
-// unknownCAName is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
+// unknownCAName matches no CA in nginx.conf. A route that expects this CA therefore responds to every HTTPS request with 503.
 const unknownCAName = "none"
 
-// requireClientCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
-// of the oldest Ingress that requests certificates, which apply to the whole host. It returns a reason if the route must fail closed.
+// requireClientCertificate adds client certificate verification to r, the route of the path c. It combines the settings of the path's own
+// Ingress with those that it inherits from the oldest requester (see hostWideRequester). It returns a reason if the route must fail closed.
 func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) string {
 	if len(ib.handshake.mutualTLSIngresses) == 0 {
 		return ""
 	}
 	ownSettings := c.Version.IngressTLS.ClientCertificates
-	// A host has only one CA in its TLS handshake. An Ingress that names a different or an unusable CA fails closed.
+	// The path's own Ingress asks for a CA that the handshake does not use, so its clients cannot be verified.
 	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
@@ -90,7 +94,8 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	if inheritsSettings {
 		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
 	}
-	// If the CA of the other Ingress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
+	// The path inherits a requirement that cannot be enforced, so it must fail closed. But plain HTTP requests need no certificate. If the
+	// path accepts those, as the path of an ACME challenge does, keep the route, and make only its HTTPS requests fail.
 	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
 		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
 		if !verification.Cleartext {
@@ -98,16 +103,17 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 		}
 		verification.Authority = unknownCAName
 	}
+	// A path that neither asks for certificates nor inherits such a request gets no filter.
 	if ownSettings != nil || inheritsSettings {
 		r.Filters = append(r.Filters, verification)
 	}
 	return ""
 }
 
-// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil.
+// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of the Ingress e, or nil.
 func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	for _, requester := range ib.handshake.mutualTLSIngresses {
-		// Another namespace must not be able to lock the clients out of an existing Ingress.
+		// Skip a younger requester from another namespace, which must not be able to lock the clients out of an existing Ingress.
 		isYounger := core.CompareAge(requester, e) > 0
 		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
@@ -120,8 +126,9 @@ func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	return nil
 }
 
-// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. That is the case for the path prefixes that are
-// never redirected, such as ACME challenges, and if its Ingress neither requires client certificates nor redirects to HTTPS.
+// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. There are two cases. The path may have one of the
+// prefixes that are never redirected to HTTPS, such as that of ACME challenges. Or its Ingress neither requires client certificates nor
+// redirects to HTTPS.
 func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	exempt := func(prefix string) bool { return strings.HasPrefix(c.Path.Value, prefix) }
 	if slices.ContainsFunc(ib.Options.Settings.NoTLSRedirectPrefixes, exempt) {
@@ -144,8 +151,9 @@ func (ib *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.V
 		requester.Key(), ib.Name, requester.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
-	// The other Ingress's Secret may be missing because cert-manager has yet to issue it, and this Ingress may be the ACME solver for
-	// exactly that. WaitsFor marks the problem as temporary, so that the admission webhook does not reject the solver.
+	// The requester's Secret may be missing only because cert-manager has not issued it yet. The Ingress of c may be the ACME solver that
+	// cert-manager needs in order to issue it. WaitsFor marks the problem as temporary, so that the admission webhook does not reject that
+	// solver.
 	secret := requester.IngressTLS.ClientCertificates.Secret.In(requester.Meta.Namespace)
 	ib.Problems = append(ib.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why

@@ -18,7 +18,7 @@ import (
 type handshake struct {
 	mutualTLSIngresses []*core.Entry        // the Ingresses that request client certificates, oldest first
 	usesHostCA         map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
-	caSecretID         string               // a hash of the namespace and name of the CA's Secret
+	caSecretID         string               // a hash of the namespace and name of the CA's Secret, by which routes refer to the CA
 	request            *serverRequest       // nil for the default handshake
 }
 
@@ -30,8 +30,9 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
-// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.NginxErrorsByName has nginx's error message for
-// each server block that failed in an earlier reload.
+//
+// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first. ib.NginxErrorsByName has nginx's error message for
+// each server block that failed in an earlier reload, by the block's ID.
 func (ib *ingressBuild) chooseHandshake() {
 	clientCA, caIngress := ib.chooseClientCA()
 	ciphers, cipherIngress := ib.chooseCiphers()
@@ -56,8 +57,9 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
 	ib.handshake.request = &serverRequest{server: server, caSecretID: ib.handshake.caSecretID, requester: requester}
-	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block.
-	// If the quota then denies the block, the host is built a second time, and this check withdraws its TLS settings.
+	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block. If the
+	// quota then denies the block, the host is built a second time. That build gets here, makes the paths that need the CA fail closed, and
+	// reports the ignored ciphers. The request above stays in place, so that the host gets its block as soon as there is room.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
 	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
@@ -83,8 +85,8 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
-		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets
-		// its own block, which counts against the quota.
+		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets its own
+		// block, and so the quota on server blocks limits the wildcard hosts too.
 		hashInputs = append(hashInputs, string(name))
 	}
 	if ib.key.Class != "" {
@@ -107,8 +109,8 @@ func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 	return ""
 }
 
-// chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
-// request client certificates are served only if they use the same CA.
+// chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that request
+// client certificates are served only if they use the same CA. The function records all this in ib.handshake.
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
 	for _, e := range ib.entries {

@@ -16,19 +16,20 @@ import (
 // them define. For example, if two Ingresses have shop.test/admin, the older one wins. The loser is remembered, because it may require a
 // login that the winner lacks.
 //
-// If a user makes an invalid edit, the last good version of the Ingress may stay in use. So this file can meet paths that the user has
-// already removed. They are marked as Withdrawn.
+// If a user makes an invalid edit, the last good version of the Ingress may stay in use. A path that the edit has removed is then still
+// served, and is marked as Withdrawn.
 
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
-	routing.ClaimedPath // the Path, the Entry and Version of its Ingress, and the normalized text of the path (Value)
+	// ClaimedPath has the path (Path), its normalized text (Value), its Ingress (Entry), and the served version of that Ingress (Version).
+	routing.ClaimedPath
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
 	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
 	matching  matching // how the path is compared with the path of a request
 	pattern   string   // the regular expression that is run
 	sortKey   string   // determines the matching order
-	duplicate bool     // the host also matches the same path in another way
+	duplicate bool     // this is a second copy of a path that must be matched in two ways
 }
 
 // pathKey identifies a path. Two paths of a host conflict if their keys are equal.
@@ -54,7 +55,7 @@ func (ib *ingressBuild) assignPaths() []candidate {
 	candidates := make([]candidate, 0, len(ib.entries[0].Served.Host(ib.key).Paths)) // Most hosts have one Ingress.
 	winners := map[pathKey]candidate{}
 	for _, e := range ib.entries { // the host's Ingresses, oldest first
-		paths := e.Served.Host(ib.key).Paths
+		paths := e.Served.Host(ib.key).Paths // the paths that the served version of the Ingress has for this host
 		for i := range paths {
 			c := ib.newCandidate(e, &paths[i])
 			key := c.key()
@@ -78,7 +79,8 @@ func (ib *ingressBuild) newCandidate(e *core.Entry, p *claim.Path) candidate {
 	return c
 }
 
-// assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
+// assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/". The code calls a default
+// backend a Fallback, and treats it as a Prefix path "/".
 func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range ib.entries {
@@ -97,8 +99,9 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map
 			ib.recordLoss(c, winner)
 			continue
 		}
-		// Losing to an explicit "/" is normal, and is not reported. But if the user has removed that "/", they expect the access control
-		// of the default backend to apply. Remember the loss, so that this access control is not bypassed.
+		// Losing to an explicit "/" is normal, and is not reported. The exception is a "/" that the user has tried to remove. The user then
+		// expects the default backend, perhaps with a login, to get the requests. Remember that loss, so that a later stage can keep the requests
+		// from bypassing the login.
 		if winner.Path.Withdrawn {
 			ib.losses = append(ib.losses, loss{candidate: c, winner: winner.Path})
 		}
@@ -112,15 +115,15 @@ type loss struct {
 	winner *claim.Path
 }
 
-// routesOfProtectedLosers returns a route for each protected path that has lost a conflict, with the winner's match and
-// the loser's access control.
-// These routes are not served. A later stage uses them to detect a winner that lacks that access control.
+// routesOfProtectedLosers returns a route for each path that has access control and has lost a conflict. The route combines the winner's
+// match with the loser's access control. These routes are not served. A later stage uses them to detect a winner that lacks that access
+// control.
 func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
 		checks := ib.ChecksOfPath(lost.Entry, lost.Path) // a fingerprint of the path's access control, or "" if it has none
-		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or its newest version has removed the path.
+		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or the user has removed it anyway.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several.
@@ -130,6 +133,7 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
+		// The winner may itself have lost a later conflict. ib.losses is in chronological order, so such a loss is in ib.losses[i:].
 		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
@@ -153,7 +157,9 @@ func matchesOfFinalWinner(winner *claim.Path, laterLosses []loss, matchesByPath 
 	return matchesByPath[winner]
 }
 
-// ingressesWithEarlierRegexes returns the Ingresses of which a regex from before the latest edit is still in effect.
+// ingressesWithEarlierRegexes returns the Ingresses that still have a regex from before their latest edit. There are two ways in which such
+// a regex survives an invalid edit. Either the last good version is still served (Withdrawn), or an earlier stage has copied the regex into
+// the new version, as a path that rejects all requests.
 func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	ingresses := map[*core.Entry]bool{}
 	for i := range candidates {
@@ -176,17 +182,18 @@ func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) 
 			continue
 		}
 		rejectedWhenParsed := c.Path.InvalidReason != ""
-		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != ""
+		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != "" // RegexVerdicts has the proxy's compile error for each regex.
 		if !rejectedWhenParsed && !rejectedByProxy {
 			continue
 		}
-		// Suppose that a user changes "/(admin)" to the invalid "/(admin|metrics". Only its prefix "/" is certain, so this typo would
-		// block the whole site. The earlier regex is a better guess at what needs protection, and it still applies.
+		// Suppose that a user changes the protected regex "/(admin)" to the invalid "/(admin|metrics". The invalid regex reveals only that its
+		// paths start with "/", and blocking all of those would block the whole site. But "/(admin)" is still in effect, and is a better guess at
+		// what needs protection. So skip the invalid regex.
 		couldMatchAnyPath := urlmatch.LiteralPrefix(c.Path.Value) == "/"
 		if couldMatchAnyPath && hasEarlierRegex[c.Entry] {
 			continue
 		}
-		checks := ib.ChecksOfPath(c.Entry, c.Path)
+		checks := ib.ChecksOfPath(c.Entry, c.Path)                  // a fingerprint of the path's access control, or "" if it has none
 		hasOwnChecks := checks != "" && checks != ib.commonChecks() // the common checks are global, so every other route has them too
 		if hasOwnChecks {
 			// Vague flags the match as a placeholder, because its regex cannot be run.
@@ -201,7 +208,7 @@ func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) 
 func (ib *ingressBuild) recordLoss(loser, winner candidate) {
 	ib.losses = append(ib.losses, loss{candidate: loser, winner: winner.Path})
 	if loser.Path.UnservableReason != "" {
-		return // The path comes from a version that is not served, so there is nothing to report.
+		return // The path was copied from a version that is not served, only to reject its requests. There is nothing to report.
 	}
 	subject := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(loser.Path.Value), typeName(loser.Path), ib.Name)
 	if loser.Path.IsFallback() {

@@ -40,6 +40,7 @@ func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
 		s.changed = true
 		return
 	}
+	// The host needs no block of its own, or was removed. If no other host has a block either, the result cannot change.
 	if len(s.requestsByHost) == 0 {
 		return
 	}
@@ -74,7 +75,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 		}
 	}
 	s.denied = denied
-	rebuild() // Rebuilding does not change the hosts' requests, so one pass is enough.
+	rebuild() // A denied host still requests the same block, so rebuilding cannot change the decision, and one pass is enough.
 	previousCount := len(s.result.Servers)
 	s.result = st.listServers()
 	s.changed = false
@@ -84,7 +85,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 }
 
 // hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds, so that one namespace cannot take them all.
-// For example, if namespace A asks for three blocks and namespace B for one, the order is A1, B1, A2, A3.
+// For example, if namespace A asks for three blocks and namespace B for one, the order is: A's first, B's first, A's second, A's third.
 func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// Sort the hosts by the age of the Ingress that makes the request, oldest first.
 	keys := slices.SortedFunc(maps.Keys(s.requestsByHost), func(x, y model.HostKey) int {
@@ -136,8 +137,8 @@ func (st *Stage) listServers() model.HostTLS {
 			hasWildcard = hasWildcard || key.Name.Wildcard()
 		}
 	}
-	// A specific host must not inherit the TLS settings of a wildcard that covers it. So list it without a Server, which selects the
-	// default block.
+	// nginx would give shop.example.com the TLS settings of *.example.com, unless the name is listed itself. So list each such host without a
+	// Server, which selects the default block.
 	if hasWildcard {
 		for key := range st.Hosts {
 			wildcard, covered := hosts[wildcardAbove(key)]

@@ -16,8 +16,11 @@ import (
 // This file decides which ACME certificates a Gateway listener orders, and which certificate it serves for each hostname of its
 // routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
 //
-// A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates,
-// which headgate has obtained through ACME earlier. The result goes into l.ModelListener, the listener as the proxy gets it.
+// A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates, which
+// headgate has obtained through ACME earlier. A listener whose Gateway does not ask for ACME orders nothing, but may still use a stored
+// certificate where its Secrets have no valid one. Such a listener has the flag FallsBackToStored.
+//
+// The result goes into l.ModelListener, the listener as the proxy gets it.
 
 // maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the
 // list must fit into one record of the proxy's state.
@@ -29,11 +32,12 @@ type ListenerOrder struct {
 	Listener model.ListenerID
 }
 
-// routeOrders has an element for each listener that orders certificates for its routes. It maps each hostname to the oldest route with
-// that name, on whose behalf the certificate is ordered. A versions.Version is the served version of such a route.
+// routeOrders has an element for each listener that orders certificates for its routes. The element maps each hostname to the oldest route
+// with that hostname, on whose behalf the certificate is ordered. A versions.Version is the parsed route object.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
-// routeHostnamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
+// routeHostnamesChanged reports whether a listener in routeOrders has gained or lost a hostname, or whether the oldest route of one of its
+// hostnames has changed. It looks only at changedHosts, the hostnames whose routes have changed in this build.
 func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 	return slices.ContainsFunc(changedHosts, func(key model.HostKey) bool {
 		routesByHost := st.Gateways.routeOrders[key.Listener]
@@ -45,7 +49,7 @@ func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 		if previous == nil || current == nil {
 			return previous != current
 		}
-		return previous.Key() != current.Key() || !previous.Meta.Created.Equal(current.Meta.Created)
+		return previous.Key() != current.Key() || !previous.Meta.Created.Equal(current.Meta.Created) // another route, or a recreated one
 	})
 }
 
@@ -55,7 +59,8 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 	if l.ACMEOrderName != "" { // the listener's own hostname, if it needs a certificate
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
-	// A listener that matches many hostnames orders certificates for those of its routes, unless it is out of service.
+	// Only a listener that matches many hostnames, such as *.example.com, orders certificates for the hostnames of its routes. A closed
+	// listener serves nothing, so it orders none.
 	if !l.HasCertificatePerRoute || l.ModelListener.Closed {
 		return
 	}
@@ -75,18 +80,18 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 		g.serveRouteHost(l, host, routes[host], &list)
 	}
 	l.ModelListener.Certificates = append(list.certificates, l.ModelListener.Certificates...)
-	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...)
+	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...) // the hostnames that wait for their first certificate
 }
 
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
 type routeCertificates struct {
 	certificates []model.NamedCertificate
 	pending      []model.HostName        // hostnames whose first certificate has not been issued yet
-	listed       map[model.HostName]bool // hostnames that add has seen
+	listed       map[model.HostName]bool // the hostnames for which add has been called, even if they did not fit
 	bytesLeft    int
 }
 
-// add serves a certificate for a hostname. It returns false if the size limit is exceeded.
+// add lists a certificate for a hostname, unless the hostname has an entry already. It returns false if the size limit is exceeded.
 func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bool {
 	if r.listed[name] {
 		return true
@@ -111,7 +116,8 @@ func (r *routeCertificates) addPending(name model.HostName) {
 	}
 }
 
-// serveRouteHost orders a certificate for one hostname of a route, and adds the certificate to serve right now to the list.
+// serveRouteHost handles one hostname of a route. It orders a certificate if it may. An order takes time, so it also chooses the best of
+// the certificates that exist already, and adds that one to the list.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
@@ -120,7 +126,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	var choice certs.Choice
 	noOrderReason := g.orderForRoute(l, host, route)
 	if noOrderReason == "" {
-		// ACME keeps the stored certificates fresh, so prefer them to the listener's Secrets.
+		// The certificate is ordered, so ACME keeps the stored certificates fresh. Prefer them to the listener's Secrets (l.Certificates).
 		choice = g.chooseCertificate(host, storedKeys, l.Certificates)
 		hasUsableSecret := len(l.usableCertificates) > 0
 		if choice.Certificate == nil && !hasUsableSecret {
@@ -131,7 +137,8 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		choice = g.chooseWithoutOrder(l, host, storedKeys)
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored { // The listener has no certificate, and has not opted out of ACME.
+		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored {
+			// The listener has no Secret and relies on ACME, but this hostname gets no order.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -155,9 +162,9 @@ func needsListEntry(l *Listener, choice certs.Choice) bool {
 	if !slices.Contains(l.certificateSecrets, choice.Key) {
 		return true
 	}
-	// The listener offers this certificate anyway, which is normally enough. But suppose that a Secret was chosen for shop.example.com,
-	// although a stored certificate for *.example.com matches too. Another hostname may put that wildcard on the list, where it would
-	// override the Secret. An entry for the exact name prevents that.
+	// The listener offers the chosen certificate anyway, so an entry is normally not needed. But entries take precedence over the certificates
+	// that the listener offers. Suppose that a Secret was chosen for shop.example.com, although a stored certificate for *.example.com matches
+	// too. Another hostname may put that wildcard on the list, where it would override the Secret. An entry for the exact name prevents that.
 	someStoredCertificateMatches := choice.SawACMECertificate
 	return someStoredCertificateMatches && !isValidStoredCertificate(choice)
 }
@@ -173,17 +180,18 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 		// A wildcard entry would also override the Secrets for other hostnames.
 		return host
 	}
-	return model.HostName(choice.Key.Name)
+	return model.HostName(choice.Key.Name) // The key of a stored certificate has the name that it was issued for.
 }
 
-// orderForRoute orders the certificate for a host name of a route, or returns why it does not.
+// orderForRoute orders the certificate for a hostname of a route, and returns "". If it cannot order one, it returns a message for the user
+// with the reason or the fix.
 func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *versions.Version) (why string) {
 	acme := g.Options.ACME
 	name, why := acme.NameFor(host) // the name to order, which may be a wildcard; or why this hostname cannot get a certificate
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
-	case l.FallsBackToStored:
+	case l.FallsBackToStored: // The Gateway does not ask for ACME certificates.
 		return fmt.Sprintf(`set the annotation %s of its Gateway to "true", or give %s a Secret with a valid certificate`,
 			claim.ACMEAnnotation, l.ID.Describe())
 	case why != "":

@@ -39,7 +39,8 @@ type gatewayParts struct {
 	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
 	Slots         slots                             // the owner of each address and port
-	// A change to any Secret that was looked up causes a new placement. Only the served Secrets have their certificates in the model.
+	// lookedUpSecrets are all Secrets that were examined. A change to any of them causes a new placement. servedSecrets are those among them
+	// whose certificates are in the model.
 	lookedUpSecrets, servedSecrets map[snapshot.Key]struct{}
 	LastGoodSecrets                map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	clientCAsByPEM                 map[string]*parsedCABundle             // parsed client CAs, by PEM text
@@ -53,7 +54,7 @@ type gatewayParts struct {
 // Listener is a Gateway listener together with its addresses and certificates.
 type Listener struct {
 	*claim.PortListener
-	Gateway            *core.Entry
+	Gateway            *core.Entry // the Gateway that has the listener
 	Addresses          []netip.AddrPort
 	onPoolAddress      bool                 // The addresses come from a pool.
 	certificateSecrets []snapshot.Key       // the listener's certificates
@@ -79,16 +80,19 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 	}
 }
 
-// PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. It returns false if no input has changed.
+// PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. changedHosts lists the hostnames whose routes have
+// changed in this build. PlaceListeners does nothing and returns false if no input has changed.
 func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
-	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0
-	// There are no Gateways, there were none before, and no address is reserved for one.
+	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0 // Each host with its own TLS settings has an nginx server block.
+	// Stop if there is nothing to place or to clean up: no Gateways now (Sites), none in the previous build (Placements), and no address that
+	// is reserved for one.
 	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
-	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
+	// Despite its name, DirtyStreams is also set by changes to Gateways, LoadBalancer Services and addresses. The hostnames of routes matter
+	// only because listeners order ACME certificates for them.
 	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
 	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.lookedUpSecrets) || st.routeHostnamesChanged(changedHosts)
 	if !changed {
@@ -104,8 +108,9 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	for _, l := range st.Leases {
 		g.addressesByOwner[l.Owner] = l.Served
 	}
-	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of
-	// these objects. e.Parsed is an object's current version, and e.Served is nil if the object belongs to another controller.
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of these
+	// objects. e.Parsed is an object's current version. e.Served is the version in use, and is nil if the object belongs to another
+	// controller.
 	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
 		if s := out.Sites[e.Parsed.Key()]; s != nil {
 			g.placeGateway(e, s)
@@ -123,10 +128,11 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	if len(g.Refused) == 0 {
 		g.Refused = nil
 	}
+	// If the ACME orders of the listeners have changed, the list of all orders must be computed again.
 	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.ingressHasCustomTLS = ingressHasCustomTLS
-	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
+	in.DirtyStreams = true // A later stage builds the TCP and UDP streams from the listeners. This makes it run, and it clears the flag.
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems) // replaces the earlier problems of all listeners
 	return true
@@ -134,7 +140,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 
 // placeGateway places all listeners of a Gateway, and records the outcome for its status.
 func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
-	outcome := s.Placement
+	outcome := s.Placement // a copy, which so far has only the addresses
 	for i := range e.Parsed.Gateway.Listeners {
 		listener := &e.Parsed.Gateway.Listeners[i]
 		faults := g.placeListener(&Listener{
@@ -151,7 +157,8 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	}
 	outcome.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
 	key := e.Parsed.Meta.Key
-	// Keep the previous pointer if nothing has changed, because the writer of the status detects changes by that pointer.
+	// g.Placements is the result of this build, and g.Gateways.Placements that of the previous build. Keep the previous pointer if nothing has
+	// changed, because the writer of the status detects changes by that pointer.
 	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &outcome)
 }
 
@@ -160,7 +167,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	faults := claim.ListenerFaults{Closed: l.Closed}
 	l.ModelListener = &model.PortListener{
 		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
-		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS,
+		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS, // The stream process serves the protocol TLS.
 	}
 	g.readCertificates(l, &faults)
 	g.readClientCAs(l, &faults)
@@ -184,7 +191,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	}
 	for _, a := range l.Addresses {
 		g.Slots.add(l, a)
-		// The listener keeps its port even if this host cannot open it, so that all hosts resolve conflicts in the same way.
+		// The listener keeps its slot even if this host cannot open the port, so that all hosts resolve conflicts in the same way.
 		if why := g.checkLocalPort(l, a); why != "" {
 			faults.Port = why
 			faults.Closed = true
@@ -243,7 +250,8 @@ func (g *gatewayBuild) assembleModel() {
 	}
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
-	// Deny backends on the ports that Gateways open on the hosts' addresses, because their requests would loop back into the gateway.
+	// Collect the ports that Gateways open on the hosts' addresses. They go on the deny list, the addresses that must not be used as backends,
+	// because such a backend's requests would loop back into the gateway.
 	var portNumbers []uint16
 	for _, l := range out.sockets {
 		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
@@ -265,7 +273,7 @@ func (g *gatewayBuild) assembleModel() {
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
-		// The port is shared with Ingresses if a configured listener covers it and the address is not dedicated.
+		// The port is shared with Ingresses if a configured listener covers it, and the address is not dedicated to certain Gateways.
 		configuredIndex := g.configuredListenerIndex(s.address)
 		isDedicated := s.onPoolAddress || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -273,7 +281,8 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 		}
 		hasOpenListener := false
 		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
-			// Take the listeners of this slot and of the wildcard address, but not those of other specific addresses.
+			// If s is 0.0.0.0:443, it overlaps the slots of all specific addresses, whose listeners do not belong in its table. So take only s
+			// itself, and the slot of the wildcard address.
 			if overlappingSlot != s && !overlappingSlot.address.Addr().IsUnspecified() {
 				continue
 			}
@@ -300,8 +309,8 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
 		return
 	}
-	// A new socket follows the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY protocol is on if
-	// one of them expects it, except on a pool address.
+	// Add a new socket, with settings that imitate the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY
+	// protocol is on if one of them expects it, except on a pool address.
 	http2Disabled := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 })
 	proxyProtocolExpected := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.ProxyProtocol })
 	out.sockets = append(out.sockets, model.Listener{
@@ -316,6 +325,8 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	if s.onPoolAddress {
 		return g.canServePoolAddress(l, s.scheme)
 	}
+	// The slot's address may be reserved for certain Gateways, while the listener is on 0.0.0.0 and thus also serves Ingresses. Sharing that
+	// socket is fine unless it has TLS settings of those Ingresses.
 	coversOnlyAsWildcard := l.Address != s.address
 	if g.Options.IsExclusive(s.address.Addr()) && coversOnlyAsWildcard {
 		return !g.wouldInheritIngressTLS(s.scheme)

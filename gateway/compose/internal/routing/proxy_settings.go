@@ -15,7 +15,8 @@ func (b *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 	if settings.Proxying != nil {
 		b.applyProxySettings(r, settings.Proxying)
 	}
-	// If the object has explicitly asked for request buffering, the proxy must not fall back to streaming.
+	// The proxy normally streams a large request body if the disk has no room to buffer it. If the object has explicitly asked for request
+	// buffering (OwnBuffering), MustBuffer makes the proxy refuse such a body instead.
 	r.MustBuffer = settings.OwnBuffering && !r.Profile.StreamsRequestBody()
 }
 
@@ -44,7 +45,8 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	ApplyToProfile(&r.Profile, settings)
 	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
-	// The client may pause a streamed body for as long as the backend's timeouts allow.
+	// BodyMinutes is how long nginx waits for the next part of a request body. If the body is streamed to the backend, the client may pause
+	// for as long as the backend's timeouts allow.
 	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
 	if r.Profile.StreamsRequestBody() {
 		r.Profile.BodyMinutes = roundUpBodyTimeout(max(r.Timeouts.Send, r.Timeouts.Read))
@@ -66,12 +68,14 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	if r.Profile.StreamsRequestBody() {
 		return model.ExactBody(limit)
 	}
-	// The same goes for a route whose retries Lua controls: there, Lua's rejection would look like a failed try, and be retried.
+	// nginx must also enforce the exact limit if Lua controls the route's retries, which is what Supervised means. On such a route, a
+	// rejection by Lua would look like a failed try, and be retried.
 	if r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
-	// With a default of 10 MiB, round 5 MiB up to 10 instead of 16, so that the route can use the default profile.
+	// If the limit and the default limit are in the same class, round up only to the default, so that the route can use the default profile.
+	// For example, with a default of 10 MiB, 5 MiB becomes 10 instead of 16.
 	if limit < defaultLimit && class == sharedBodyClass(defaultLimit) {
 		return model.ExactBody(defaultLimit)
 	}
@@ -93,7 +97,8 @@ func (st *Stage) isDefaultBodyLimit(limit int64) bool {
 	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.HTTPRouteMaxBodyBytes
 }
 
-// roundUpBodyTimeout rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
+// roundUpBodyTimeout rounds a timeout up to one of a few values in minutes, because each value needs its own profile. For a timeout of up
+// to one minute it returns 0, which selects the default.
 func roundUpBodyTimeout(timeout time.Duration) uint16 {
 	const (
 		hour       = 60
@@ -153,7 +158,8 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		// A user who asks for 8 or 16 KiB wants more than ingress-nginx's 4 KiB. BufferKiB gives such a user headgate's default of 32 KiB.
+		// BufferKiB raises a size between 4 and 32 KiB to 32 KiB, which is headgate's default. The reason is that ingress-nginx's default is only
+		// 4 KiB. So an annotation that asks for 8 KiB was meant to enlarge the buffer, and must not shrink it here.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
@@ -165,10 +171,10 @@ func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	defaultBusyKiB := 2 * bufferKiB
 	busyKiB := settings.BusyBuffers
 	if busyKiB < bufferKiB {
-		busyKiB = 0 // The value was meant for smaller buffers, so treat it as unset.
+		busyKiB = 0 // The value was written for smaller buffers than the profile has, and nginx would reject it. Treat it as unset.
 	}
 	if busyKiB == 0 && profile.Buffers == 2 {
-		busyKiB = bufferKiB // The default would be too large.
+		busyKiB = bufferKiB // With only two buffers, nginx's default would exceed "all buffers but one".
 	}
 	if busyKiB > 0 {
 		profile.BusyBuffers = zeroIfDefault(busyKiB, defaultBusyKiB)

@@ -15,9 +15,10 @@ import (
 // one Gateway API route or one EdgePolicy.
 type Output struct {
 	Host            *model.Host
-	upstreams       []upstream.Ref
+	upstreams       []upstream.Ref // all upstreams that the unit uses, including calledUpstreams
 	calledUpstreams []upstream.Ref // the upstreams that filters call, such as authentication servers
-	// These objects were looked up, whether they exist or not. The unit is built again when one of them changes.
+	// These objects were looked up, whether they exist or not. The unit is built again when one of them changes. services also has made-up
+	// keys for other dependencies, such as a DNS name.
 	services   []snapshot.Key
 	Secrets    []snapshot.Key
 	configMaps []snapshot.Key
@@ -25,7 +26,8 @@ type Output struct {
 	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
 	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
-	// backendSecretKeys lists the Secrets for backend TLS or authentication. They may have any type, so the daemon fetches them by name.
+	// backendSecretKeys lists those of the Secrets that are for backend TLS or authentication. They may have any type, so the daemon fetches
+	// them by name.
 	backendSecretKeys []snapshot.Key
 }
 
@@ -33,7 +35,7 @@ type Output struct {
 type sharedResources struct {
 	backendTLS         map[model.IdentityID]*model.Identity // TLS settings for backends
 	fastcgis           map[model.FastCGIID]*model.FastCGI
-	overridesByVariant map[string]*claim.Balancing // balancing overrides, by upstream variant
+	overridesByVariant map[string]*claim.Balancing // load-balancing overrides, by the name of the upstream variant that they need
 	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
 	filterData         map[string]*model.Shared // values that filters reference by name, such as API keys
 	// demandedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
@@ -58,11 +60,11 @@ type Builder struct {
 	preloadedByUnit []model.Profile
 
 	dialect      Dialect
-	Name         model.HostName // the hostname that is being built
+	Name         model.HostName // the hostname that is being built, or "" unless the unit is an Ingress host
 	Problems     []problem.Problem
 	backendCache BackendCache
 
-	// These lists collect the unit's dependencies. They are unsorted, and may have duplicates.
+	// These lists collect the unit's dependencies, which Done copies to the Output. They are unsorted, and may have duplicates.
 	UsedUpstreams  []upstream.Ref
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
@@ -126,8 +128,9 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 	return all
 }
 
-// TakeValues removes and returns the filter data and IP allow-lists collected so far. Everything in an Output is sent to the proxy. But
-// the API keys of a policy, for example, should only be sent while a route uses that policy, so the policy takes them out beforehand.
+// TakeValues removes and returns the filter data and IP allow-lists that the Builder has collected so far. The unit of a policy calls it
+// before Done, because everything in an Output is sent to the proxy. A policy's values, such as its API keys, should only be sent while a
+// route uses that policy.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := b.filterData
 	ipAllowLists := b.ipAllowLists

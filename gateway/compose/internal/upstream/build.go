@@ -29,10 +29,11 @@ type upstreamOutput struct {
 	overrides      *claim.Balancing // the route's own balancing settings, if they differ from the Service's
 	referenceCount int              // the number of virtual hosts that send requests to it
 	upstream       *model.Upstream
-	// backends has one element for each cluster, with all its pod endpoints. The daemon probes them to find out how they can be reached.
+	// backends has one element for each cluster, which lists the upstream's pods there. Unlike the peers, they do not go to the proxy. The
+	// daemon probes them, to find out how they can be reached.
 	backends         []*reach.Backend
 	dnsNames         []string       // DNS names to resolve
-	followedServices []snapshot.Key // the Services that ExternalNames have led to, existing or not
+	followedServices []snapshot.Key // the Services to which ExternalName Services have led, whether or not they exist
 	requestedPeers   int            // the number of peers before the quota is applied
 }
 
@@ -42,7 +43,7 @@ func (r Ref) isForURL() bool { return r.Variant == core.ByURL }
 // rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that are no longer used.
 func (st *Stage) rebuildDirty() {
 	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
-	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
+	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices) // Merge both sets of Services, so that one loop handles them.
 	for key := range st.Inputs.DirtyEndpoints {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
@@ -80,8 +81,8 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 	st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
 	delete(st.upstreams, id)
 	st.upstreamsOfService.Remove(out.ref.Service, id)
-	st.AllProblems.Set("upstream", string(id), nil)
-	st.changedUpstreams[id.SortKey()] = nil // nil records a deletion.
+	st.AllProblems.Set("upstream", string(id), nil) // Clear its problems.
+	st.changedUpstreams[id.SortKey()] = nil         // nil records a deletion.
 	st.replaceBackends(out, nil)
 }
 
@@ -89,10 +90,11 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
+	// The settings of the ExternalName Services come first, and the route's own settings last, because later elements override earlier ones.
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
-	next := u.balancing.template
+	next := u.balancing.template // the upstream's settings, to which the ID and the peers are added
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.onlyPodByNodePort
@@ -120,7 +122,8 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	}
 }
 
-// replaceBackends records the changed backends of an upstream. Unchanged backends keep their pointers.
+// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends. The first loop puts the old
+// pointer of each unchanged backend into next. The second loop can therefore recognize a new or changed backend by its pointer.
 func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 	for _, old := range out.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
@@ -141,17 +144,17 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 type upstreamBuild struct {
 	*Stage
 	cluster          clusterIndex      // the cluster whose endpoints are read
-	service          *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
+	service          *snapshot.Service // nil if the Service is gone or may not be used
 	ref              Ref
 	balancing        balancing
 	id               model.UpstreamID
-	endpoints        []reach.Endpoint // the usable endpoints from the EndpointSlices
-	backends         []*reach.Backend // see upstreamOutput
-	peers            []model.Peer     // an address may occur more than once
-	viaClusterIP     bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
-	hasExternalPeers bool             // some peers may be outside the cluster
-	dnsNames         []string
-	followedServices []snapshot.Key
+	endpoints        []reach.Endpoint   // the usable endpoints from the EndpointSlices
+	backends         []*reach.Backend   // see upstreamOutput
+	peers            []model.Peer       // an address may occur more than once
+	viaClusterIP     bool               // traffic goes to the cluster IP, and the endpoints are only a fallback
+	hasExternalPeers bool               // some peers may be outside the cluster
+	dnsNames         []string           // DNS names that the daemon must resolve
+	followedServices []snapshot.Key     // the Services to which ExternalName Services have led
 	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
@@ -182,8 +185,8 @@ func (u *upstreamBuild) collectPeers() {
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
-	// If two clusters have overlapping pod networks, they probably also have the same cluster IPs. Traffic to a cluster IP might then
-	// arrive in the wrong cluster.
+	// If two clusters have overlapping pod networks, they probably also have the same cluster IPs. Traffic to a cluster IP might then arrive
+	// in the wrong cluster, so only the endpoints are used.
 	const homeCluster = ""
 	overlapsOtherCluster := u.Reachability.PodNetworks[homeCluster].Overlaps != ""
 	if u.usesClusterIP() && !overlapsOtherCluster {
@@ -201,10 +204,11 @@ func (u *upstreamBuild) usesClusterIP() bool {
 	return u.balancing.useClusterIP
 }
 
-// addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
-// or if it does not respond, which is common on a host that is not a node.
+// addClusterIP adds the Service's cluster IP as a peer. The caller also adds the endpoints, as a fallback for a cluster IP that does not
+// respond, which is common on a host that is not a node. If the Service has no usable cluster IP, only the endpoints are used, as in
+// ingress-nginx.
 func (u *upstreamBuild) addClusterIP() {
-	setting := "service-upstream"
+	setting := "service-upstream" // names the setting that asks for the cluster IP, for the messages below
 	if u.balancing.reachMode == model.ReachService {
 		setting = "the mode service"
 	}
@@ -217,7 +221,7 @@ func (u *upstreamBuild) addClusterIP() {
 		})
 		return
 	}
-	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
+	address := u.service.ClusterIPs[at] // A dual-stack Service has one cluster IP for each IP family (KEP-563), and one is enough.
 	// Some addresses, such as the API server's, must not get traffic. WhyEndpointRefused returns the reason, or Allowed.
 	if why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
 		refused := Refusals{address: why}
@@ -267,8 +271,9 @@ func (u *upstreamBuild) addEndpointSlices() {
 	u.choosePeers(port) // Decides between pod IPs and NodePorts.
 }
 
-// endpointSlices returns the slices of the Service. The administrator can apply a Service and its slices directly to the edge hosts
-// with `headgate apply`. Slices from the cluster are then ignored, so that tenants cannot add endpoints to that Service.
+// endpointSlices returns the slices of the Service. The administrator can apply a Service directly to the edge hosts with `headgate apply`.
+// If the Service has slices that were applied in the same way, the slices from the cluster are ignored, so that tenants cannot add
+// endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slicesByService[u.ref.Service]
 	if !u.ref.isAppliedService() {
@@ -305,13 +310,13 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	}
 	u.endpoints = append(u.endpoints, reach.Endpoint{
 		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
-		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
+		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node), // unique among all clusters, such as "green/worker-1"
 		// Kubernetes discovers no pods for a Service without a selector, so its slices count as hand-written whatever their labels say.
 		ManuallyWritten: slice.ManagedExternally || !u.service.HasSelector,
 	})
 }
 
-// Refusals collects addresses that the deny-list refuses.
+// Refusals collects the addresses that must not get traffic, such as the API server's, with the reason for each.
 type Refusals map[netip.Addr]reach.Reason
 
 // Message lists the first few addresses with their reasons. It is "" if none was refused.

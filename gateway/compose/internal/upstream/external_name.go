@@ -25,11 +25,12 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 	return snapshot.ServiceForDNSName(name, st.Inputs.Resolutions[name])
 }
 
-// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS
-// cannot resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream
-// keeps its ID, and so counts towards the quota of blog. If the target may not be used, u.service becomes nil.
+// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS cannot
+// resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream keeps its ID, so
+// its peers still count towards the peer quota of the namespace blog. If the target may not be used, u.service becomes nil, and the
+// upstream gets no peers.
 func (u *upstreamBuild) followAliases() {
-	if u.ref.isForURL() {
+	if u.ref.isForURL() { // The upstream stands for the host of a URL, such as an auth-url, and not for a Service.
 		return
 	}
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName {
@@ -48,7 +49,7 @@ func (u *upstreamBuild) followAliases() {
 		u.followedServices = append(u.followedServices, key) // Rebuild when the target changes or appears.
 		target := u.Inputs.Services[key]
 		if target == nil {
-			return // The name is then resolved through DNS, and addExternalNamePeers reports the failure.
+			return // u.service stays the alias. Its name is then looked up in DNS, and addExternalNamePeers reports the failure.
 		}
 		u.keepResolvingIfAmbiguous(name)
 		port, reason, why := u.checkAliasTarget(target)
@@ -57,7 +58,8 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
-		// Keep the alias's balancing annotations. Later elements override earlier ones, so prepending lets the first alias of a chain win.
+		// Keep the alias's load-balancing annotations. In u.aliasSettings, later elements override earlier ones. The first alias of a chain must
+		// win, so each further alias is inserted at the front.
 		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
@@ -78,7 +80,8 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	// Rebuild when the ReferenceGrants of the target's namespace change. Such a change is reported as a change of a pseudo-Service.
+	// Rebuild the upstream when the ReferenceGrants of the target's namespace change. To reuse the tracking of Services for that, KeyOfGrants
+	// returns a made-up Service key that stands for these grants.
 	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace))
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
@@ -89,15 +92,16 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	return false
 }
 
-// checkAliasTarget returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
-// the message of a problem. The reason code has no meaning if the message is "".
+// checkAliasTarget returns the port to use on the Service that an alias points to. If that Service cannot be used, the third result is the
+// message of a problem, and the second is its reason code. Ignore the reason code if the message is "".
 func (u *upstreamBuild) checkAliasTarget(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliasSettings) == snapshot.MaxAliases { // The list has one entry for each alias that has been followed.
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
 	// The target may have an annotation that tells another gateway product to protect it, for example with a login. headgate does not
-	// enforce that annotation, so following the alias would expose the target. Refuse, unless its owner has accepted that risk.
+	// enforce that annotation, so following the alias would expose the target. Refuse, unless the target's owner has accepted that risk with
+	// an annotation, which IgnoresForeign checks.
 	const wholeObject = "" // as opposed to a named section of it
 	unenforced := foreign.FirstFailClosed(foreign.OfService(target), wholeObject)
 	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
@@ -167,14 +171,16 @@ func (u *upstreamBuild) resolutionProblem(name, dnsError string, lastGoodAddress
 func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, address := range addresses {
-		if !u.ref.acceptsFamily(address) {
+		if !u.ref.acceptsFamily(address) { // A TCP or UDP upstream may be limited to IPv4 or IPv6.
 			continue
 		}
-		// Some URLs may deliberately point back at this gateway, whose addresses are otherwise denied. If such a URL has an IP address as
-		// its host, that is the address of a listener. It is allowed even if it is a loopback address.
+		// The gateway's own addresses are normally denied. But a URL, such as an auth-url, may be allowed to point back at the gateway. Two kinds
+		// of address are then accepted even if they are denied:
+		//   - an address at which clients reach the gateway (IsEdge);
+		//   - the URL's host itself, if that is an IP address. It is then the address of a listener, and may even be a loopback address.
 		isOwnGateway := false
 		if u.ref.MayPointToGateway {
-			urlHost := u.ref.Service.Name
+			urlHost := u.ref.Service.Name // An upstream for a URL stores the URL's host in place of a Service's name.
 			isOwnGateway = u.DeniedAddresses.IsEdge(address) || urlHost == address.String()
 		}
 		why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, port))

@@ -13,20 +13,21 @@ import (
 )
 
 const (
-	// alwaysFittingPeers is a number of peers (endpoint addresses) that is certain to fit into one record of the proxy's state.
+	// alwaysFittingPeers is a number of peers (endpoint addresses) that is certain to fit into one record. A record is the JSON of one
+	// upstream in the proxy's shared memory, and may have at most luastate.MaxValueBytes.
 	alwaysFittingPeers = 8_000
 	// settingsBytes is an upper bound on the size of an upstream without its peers.
 	settingsBytes = 64 << 10
 )
 
-// peerQuota tracks the total number of peers, and the limits for namespaces that exceed their fair share.
+// peerQuota limits the total number of peers. An upstream's "demand" is the number of peers that it would have without that limit.
 type peerQuota struct {
 	totalDemand    int64
-	maxPerUpstream map[string]int64 // by namespace; no entry means no limit
-	demandChanged  bool
+	maxPerUpstream map[string]int64 // by namespace, the most peers that each of its upstreams may have; no entry means no limit
+	demandChanged  bool             // totalDemand has changed since maxPerUpstream was computed
 }
 
-// setDemand sets the number of peers that an upstream asks for, and updates the total.
+// setDemand records the demand of the upstream that out describes, and updates the total.
 func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 	if change := int64(peers - out.requestedPeers); change != 0 {
 		p.totalDemand += change
@@ -38,15 +39,15 @@ func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 // enforcePeerQuota applies the limit on the total number of peers, st.TotalPeers. It divides the limit fairly between namespaces, and
 // then between the upstreams of each namespace. Every upstream keeps at least one peer.
 //
-// An upstream is a Service port. fairshare.ShareLimit returns the highest common limit under which a list of demands fits a capacity.
-// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, which affects only the first.
+// fairshare.ShareLimit takes a list of demands and a capacity, and returns the highest limit per demand that keeps the total within the
+// capacity. For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, because 7 + 1 + 2 = 10.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
 	if !quota.demandChanged {
 		return
 	}
-	// ShareLimit also caps each demand at MaxPerOwner, 15/16 of the capacity. If even the total is within that cap, and no earlier limit
-	// must be lifted, there is nothing to do. demandChanged stays set, so the next call repeats this cheap check.
+	// This is a shortcut. ShareLimit never limits a namespace while the total demand is at most MaxPerOwner, which is 15/16 of the capacity.
+	// So there is nothing to do then, unless an earlier limit must be lifted. demandChanged stays set, because this check is cheap to repeat.
 	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
@@ -58,13 +59,14 @@ func (st *Stage) enforcePeerQuota() {
 		peerCounts[namespace] = append(peerCounts[namespace], int64(out.requestedPeers))
 		namespaceTotals[namespace] += int64(out.requestedPeers)
 	}
-	share := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers) // the limit per namespace
-	newLimits := map[string]int64{}
+	limitPerNamespace := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers)
+	newLimits := map[string]int64{} // for each namespace that asks for too much, the limit per upstream
 	for namespace, sum := range namespaceTotals {
-		if sum > share {
-			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], share))
+		if sum > limitPerNamespace {
+			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], limitPerNamespace))
 		}
 	}
+	// Rebuild the upstreams whose limit has changed, so that limitPeers applies the new one.
 	for id, out := range st.upstreams {
 		if namespace := out.ref.Service.Namespace; newLimits[namespace] != quota.maxPerUpstream[namespace] {
 			st.dirtyUpstreams[id] = struct{}{}
@@ -74,22 +76,24 @@ func (st *Stage) enforcePeerQuota() {
 	st.rebuildDirty() // Rebuilding does not change the demand, so one pass is enough.
 }
 
-// limitPeers drops the peers that exceed the quota or the record size: first the draining peers, then those with the highest addresses.
+// limitPeers drops peers from next, the upstream that is being built, until it fits both its namespace's quota and one record. It first
+// drops the draining peers, and then those with the highest addresses.
 func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	total := len(next.Peers)
 	limit := total
-	if share, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited { // here, share is the limit per upstream
-		limit = int(min(int64(limit), share))
+	if maxPeers, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited {
+		limit = int(min(int64(limit), maxPeers))
 	}
 	if limit == total && total <= alwaysFittingPeers {
 		return
 	}
+	// The peers arrive sorted by address. A stable sort moves the draining peers to the end, and keeps that order within both groups.
 	slices.SortStableFunc(next.Peers, func(a, b model.Peer) int { return cmp.Compare(drainingLast(a), drainingLast(b)) })
 	limit = min(limit, countPeersFittingRecord(next))
 	next.Peers = next.Peers[:limit:limit]
-	// Restore the order by address, in which the peers arrived.
+	// Sort the remaining peers by address again.
 	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
-	if limit == total || u.service == nil {
+	if limit == total || u.service == nil { // Either nothing was dropped, or the Service is gone and cannot get a warning.
 		return
 	}
 	u.problems = append(u.problems, problem.Problem{

@@ -16,13 +16,14 @@ import (
 //	/admin              /admin with a login        /admin is "closed": it rejects all requests
 //	/old                (removed)                  /old as before, but marked as Withdrawn
 //
-// The mark lets a later stage check that the removed path does not capture requests that are meant for a protected path.
+// The mark lets a later stage check that /old does not capture requests that are meant for a protected path.
 //
 // A claim.Claim lists the hosts and paths of one version. Every field named AccessFingerprint is a fingerprint of access checks, such as
 // a login, and is "" if there are none. IP allow-lists are not part of these fingerprints.
 
-// CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
-// version would reject. It looks only at settings of the whole object. The caller intersects the IP allow-lists of both versions.
+// CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer version
+// would reject. It looks only at the settings of the whole object; WithProtectionOf handles single paths. IP allow-lists need not be equal,
+// because the caller admits only the clients that both versions allow.
 func (v *Version) CanStandInFor(newer *Version) bool {
 	switch {
 	case v.ListedClass != newer.ListedClass: // The Ingress class differs; the old one may be public, or lack a policy.
@@ -31,15 +32,16 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 		return false
 	case newer.HasRedirect && !v.HasRedirect: // The newer version redirects requests that v would pass to the backend.
 		return false
-	case v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
+	case v.Canary != nil && newer.Canary == nil: // v is a canary, which has no access control of its own, but the newer version may have some.
 		return false
 	}
+	// The fingerprint covers the object's own checks and its references to policies.
 	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
-	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. It is unsafe if the newer
-	// version has even just an IP allow-list. Suppose that v has a login with "satisfy: any", and the edit replaces it by an allow-list.
-	// Under v, a client outside that list would still get in with the old login.
+	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. A newer version with just an IP
+	// allow-list has an empty fingerprint too, but is not public. Suppose that v has "satisfy: any", so that a login admits a client from
+	// outside any allow-list, and that the edit replaces the login by an allow-list. Under v, an outside client would still get in.
 	hasIPAllowList := newer.IPAllowList != nil
 	return newer.DeclaredAccessFingerprint() == "" && !hasIPAllowList
 }
@@ -57,7 +59,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // The merge has consumed the invalid version, so the result must not link to it again.
+	merged.Newest = nil // This field links a last good version to the invalid one. The merged claim replaces both, so it needs no link.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -115,13 +117,15 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	// Merge the default backend like a list of at most one path.
 	fallbacks := m.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))
 	host := claim.Host{HostKey: oldHost.HostKey, Paths: m.mergedPaths[key], Fallback: firstOrNil(fallbacks)}
+	// Keep all old aliases, and mark those that the newest version no longer lists.
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)
 		m.changed = m.changed || alias.Withdrawn
 	}
-	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Take that alias too, or its requests could
-	// go to a public host such as *.example.com.
+	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Add that alias to the merged host too. Otherwise
+	// its requests could go to a public host such as *.example.com. This is only needed if the newest version has any access check, and if the
+	// alias serves requests instead of redirecting them.
 	for _, alias := range newHost.Aliases {
 		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
@@ -143,6 +147,7 @@ func (m *versionMerger) addsCheck(oldPath, newPath *claim.Path) bool {
 	hasNewUnenforceableCheck := newPath.Filters.UnenforceableReason != "" && oldPath.Filters.UnenforceableReason == ""
 	oldPolicies := oldPath.Filters.AttachedPolicies()
 	newPolicies := newPath.Filters.AttachedPolicies()
+	// A fingerprint of policies has one entry for each policy. Includes reports whether the old fingerprint has all the new entries.
 	hasNewPolicy := !protection.Includes(oldPolicies.AccessFingerprint, newPolicies.AccessFingerprint)
 	return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 }
@@ -164,7 +169,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	for _, oldPath := range oldPaths {
 		key := m.newest.MatchKeyOf(&oldPath)
 		newPath := newByMatch[key]
-		// As a regex, /admin also matches /admin.php. So an edit that turns the regex off withdraws the path from some requests.
+		// Mark the old path if the edit has removed it. Turning its regex off removes a part of it: as a regex, /admin also matches /admin.php.
 		if newPath == nil || (oldPath.Regex && !newPath.Regex) {
 			oldPath.Withdrawn = true
 			m.changed = true
@@ -172,7 +177,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 			continue
 		}
 		if m.addsCheck(oldByMatch[key], newPath) {
-			continue // The closed path replaces it.
+			continue // The first loop has added a closed path in its place.
 		}
 		// An edit that turns the regex on extends the path's checks to more requests, so take over the wider match.
 		if newPath.Regex && !oldPath.Regex && m.newest.Protects(newPath) {
@@ -186,9 +191,9 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	return append(merged, closed...)
 }
 
-// closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the identity of the
-// checks. The policies, the backend and the rule each have their own field for the reason why they are unusable, and all three are set
-// to why.
+// closedPath returns a copy of a path that rejects all requests. The copy keeps only what the path matches, its position, and the identity
+// of its checks. The reason `why` goes into each field that can say why a path is unusable: UnservableReason, Backend.Invalid and, if the
+// path has policies, their ClosedReason.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
@@ -198,15 +203,15 @@ func closedPath(p claim.Path, why string) claim.Path {
 		Position: p.Position, Match: p.Match, AccessFingerprint: p.AccessFingerprint, Filters: filters, Settings: &claim.Settings{},
 		DelegatedPrefixes: p.DelegatedPrefixes,
 		Backend:           claim.Backend{Invalid: why},
-		UnservableReason:  why, // the rule's reason
+		UnservableReason:  why,
 	}
 }
 
-// WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that shouldClose selects. It is used if
-// v may be incomplete, because some of its protected paths could not be read. For example, if the earlier version had /admin, requests
-// for /admin then fail, instead of falling through to a public route for /.
+// WithClosedPathsOf returns v with some paths of an earlier version added as closed paths. It adds each path that v lacks and that
+// shouldClose selects. The method is used if v may be incomplete, because some of its protected paths could not be read. For example, if
+// the earlier version had /admin, requests for /admin then fail, instead of falling through to a public route for /.
 func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Path) bool) *Version {
-	if earlier.Canary != nil {
+	if earlier.Canary != nil { // A canary owns no paths.
 		return v
 	}
 	merged := *v.Claim

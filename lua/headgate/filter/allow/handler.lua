@@ -41,7 +41,8 @@ function _M.checks(conf, route, serialize)
     return unpack(fingerprints)
 end
 
--- Add two fields to a rule: the function `claims_match` and the set `allowed_methods`. Allowing GET also allows HEAD.
+-- Prepare a rule for matching, by adding two fields to it. If the rule tests claims, it gets the function `claims_match`. If it lists HTTP
+-- methods, it gets the set `allowed_methods`, which request_match.test reads. Allowing GET also allows HEAD.
 local function compile_rule(rule, route)
     rule.claims_match = rule.claims and claims.matcher(rule.claims, route)
     if rule.methods then
@@ -54,7 +55,8 @@ local function compile_rule(rule, route)
 end
 
 --- Test a request against one rule.
--- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
+-- @treturn boolean|nil whether the rule matches; nil if the rule cannot be evaluated, because an IP list or the GeoIP database that it
+--   needs is missing
 local function rule_matches(policy_conf, rule, r)
     -- Test the HTTP method and the client IP first, and then the claims.
     local matched = request_match.test(rule, r)
@@ -97,7 +99,7 @@ end
 local function reject(verdicts, policy_conf, status, r)
     r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
-    -- Record the rejection in the metrics and the logs.
+    -- verdicts.refused records the rejection in the metrics and the logs.
     local detail = reasons.describe_mismatches(policy_conf, r) -- such as "rule 1: the claim groups is missing"
     local user_name = user.name(r:claims_of(policy_conf))
     verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name)
@@ -135,7 +137,8 @@ end
 function _M.new(pdk)
     local hooks = {}
 
-    -- This filter changes neither headers nor responses, so the router may run it directly ("early"), which is faster.
+    -- Returning true from `early` lets the router run this filter directly, on its fast path. That is allowed because the filter changes
+    -- neither headers nor responses.
     function hooks.early()
         return true
     end

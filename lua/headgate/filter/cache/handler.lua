@@ -1,15 +1,17 @@
 --- The response cache filter (cache.Filter in Go). It computes the cache key and drives nginx's proxy_cache. nginx looks the key up
 -- after all filters have run, so access control also applies to cache hits.
 --
--- hooks.build prepares a route's settings once. A request then passes through these hooks:
+-- hooks.build prepares a route's settings `conf` once. A request `r` then passes through these hooks:
 --   arrived   before any filter has changed the request: creates its cache state
 --   ready     after all filters: computes the key, and calls cache.begin to make nginx look it up
 --   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
+--   error     only if an error page is sent: calls cache.resume (see below)
 --   log       at the end: cleans up
 --
--- Without a cache, the load balancer is told a request's upstream in advance. A cached request may never need the backend, so
--- cache.begin hides the upstream, and the balancer asks the cache for it on a miss. cache.resume makes the upstream visible again,
--- so that the log phase attributes the request to it.
+-- nginx does not tell Lua when a lookup has missed. It just runs the load balancer. To learn of that moment, cache.begin hides the ID of
+-- the request's upstream, which the balancer normally reads. After a miss, the balancer finds no ID, and has to ask the cache module for
+-- it. After a hit, nobody asks. So this filter calls cache.resume to put the ID back, and the log phase can count the request for its
+-- upstream.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -21,7 +23,8 @@ local zones = require "headgate.filter.cache.zones"
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
--- The values of $upstream_cache_status. True means that nginx serves a cached entry; false means that the backend has responded.
+-- FROM_CACHE has an entry for each value of $upstream_cache_status. It is true if nginx serves a cached entry without waiting for the
+-- backend, and false if the backend has responded.
 local FROM_CACHE = {
     HIT = true, STALE = true, UPDATING = true,
     MISS = false, EXPIRED = false, REVALIDATED = false, BYPASS = false,
@@ -31,13 +34,15 @@ local LOCATION_HEADERS = { "Location", "Content-Location" }
 
 local packed = ffi.new("uint32_t[1]")
 
---- Return the shared dict key for a URL's hash. The hash is packed as 4 bytes, because formatting it would cost more than the lookup.
+--- Return the key under which the shared dict has a URL's state, such as whether it was invalidated. The URL's hash is packed as 4 bytes,
+-- because formatting it as text would cost more than the lookup.
 local function url_key(namespace, hash)
     packed[0] = hash
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
 
---- Return the request headers, including credentials that were removed to hide them from the backend. These may identify the user.
+--- Return the headers that the client has sent. That includes r.withheld, the credentials that were removed from the request to hide them
+-- from the backend, because they may identify the user.
 local function client_headers(r)
     local all = headers.all(r)
     if r.withheld then
@@ -86,7 +91,8 @@ function _M.new(pdk)
     local increment_batched = new_batched_counter(pdk.later)
     local hooks = {}
 
-    -- Runs when nginx has refreshed a stale entry in the background. If the backend has responded, decide whether to store the result.
+    -- Runs when nginx has tried to refresh a stale entry in the background. If the backend has responded, decide whether to store the
+    -- result. `lookup` is the cache state of the client's request; see hooks.arrived.
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
         if FROM_CACHE[cache_status] == false then
@@ -108,21 +114,26 @@ function _M.new(pdk)
         return conf
     end
 
-    -- Create the request's cache state, the `lookup`. The false fields are placeholders, so that the table is never resized on a hit.
+    -- Create the request's cache state r.cache, which the other functions call `lookup`. The fields that are false here are filled in
+    -- later. Creating them in advance means that the table is never resized on a cache hit.
     function hooks.arrived(conf, r)
         r.cache = {
             conf = conf,
-            -- If filters may change the headers, save the original ones, because the changes become part of the key.
+            -- If filters may change the headers, save those that the client has sent. The key builder compares them with the final headers,
+            -- and adds the differences to the key, such as an X-User that a filter has set.
             original_headers = conf.filters_may_change_request and client_headers(r),
             url = false, variant = false, cache_only = false, error_page_statuses = false, -- set by start_lookup
             upstream_id = false, upstream_is_hidden = false, -- set by cache.begin
         }
     end
 
-    --- @treturn boolean true if nginx should look the request up; false if it bypasses the cache
+    --- Compute the request's cache key, and tell nginx to look it up, unless the request must bypass the cache.
+    -- @treturn boolean true if nginx will look the request up; false if it bypasses the cache
     local function start_lookup(conf, r, lookup)
-        -- The key is built in three steps: the first adds the URL and returns its hash, the second adds the headers and the user, and
-        -- finish adds the URL's generation, a number that changes with each invalidation.
+        -- key_builder builds the key in three steps:
+        --   1. begin_with_url adds the URL, and returns the URL's hash.
+        --   2. add_route_and_variant adds what else the response may depend on, such as headers and the user.
+        --   3. finish adds the URL's generation, a number that changes each time the URL is invalidated.
         local hash = key_builder.begin_with_url(r)
         lookup.url = url_key(conf.namespace, hash)
         lookup.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
@@ -140,10 +151,11 @@ function _M.new(pdk)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end
-        -- One URL can have several variants, for example one per user. If the request needs no special variant, the URL identifies it.
+        -- One URL can have several cached variants, for example one per user. `variant` is a hash that identifies this one, or "" if the
+        -- response depends only on the URL and the route. The URL's key then serves as the identifier.
         lookup.variant = variant == "" and lookup.url or variant
-        lookup.error_page_statuses = r.intercepts
-        -- A URL bypasses the cache for a while after a response that could not be stored.
+        lookup.error_page_statuses = r.intercepts -- the set of statuses whose responses are replaced by an error page
+        -- After a response that could not be stored, the requests for that variant bypass the cache for a while. admits() is false then.
         local use_cache, generation = response_store.admits(lookup)
         if use_cache then
             cache.begin(lookup, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
@@ -160,13 +172,14 @@ function _M.new(pdk)
         end
         local uses_cache = start_lookup(conf, r, r.cache)
         if not uses_cache then
-            -- Turn proxy_cache off explicitly, because an earlier route of this request may have turned it on.
+            -- Turn proxy_cache off explicitly. If the request has been rewritten to this route, its previous route may have turned it on.
             ngx.var.hg_cache = "off"
+            -- If there is no backend either, respond with 503. Otherwise, the request goes on to the backend.
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
 
-    -- Runs before an error page is sent.
+    -- Runs before an error page is sent. Put back the upstream's ID, in case cache.begin has hidden it.
     function hooks.error(_, r)
         if r.cache then
             cache.resume(r.cache)
@@ -188,21 +201,24 @@ function _M.new(pdk)
         end)
     end
 
-    --- Handle the response of a backend. nginx needs buffering to store it. Any other response is
-    -- passed on as it would be without a cache, so that streams are not held back.
+    --- Handle a response that comes from the backend: store it if possible, or invalidate the cache after a write. nginx must buffer a
+    -- response in order to store it. Any other response is passed on as it would be without a cache, so that streams are not held back.
     local function handle_backend_response(conf, r, cache_status)
         local lookup = r.cache
         local stored = false
-        -- If nginx was told to look up the key but reports no cache status, there is nothing to store. A cacheable request that
-        -- bypassed the cache is examined, however: if its response could be stored, the next request for the URL uses the cache again.
-        local is_cacheable_request = lookup.variant
-        local bypassed_cache = not lookup.upstream_id
+        -- Pass the response of a cacheable request to response_store in two cases:
+        --   - nginx has looked the key up, and reports a cache status. The response may then be stored.
+        --   - The request has bypassed the cache, because an earlier response could not be stored. If this response is storable,
+        --     response_store ends the bypass, so that the next request uses the cache again.
+        local is_cacheable_request = lookup.variant -- start_lookup sets it only for a cacheable request
+        local bypassed_cache = not lookup.upstream_id -- only cache.begin sets it
         if is_cacheable_request and (cache_status or bypassed_cache) then
             stored = response_store.on_response(lookup, cache_status)
         elseif lookup.is_write and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
-        -- Turn buffering off, unless the route asks for it (conf.buffered) or the response is written to or read from the cache.
+        -- Turn buffering off, unless the route asks for it (conf.buffered), or the response is being stored. It also stays on after
+        -- REVALIDATED, when the backend has sent 304 and nginx reads the body from the cache.
         local needs_buffering = stored or conf.buffered or cache_status == "REVALIDATED"
         if not needs_buffering and cache.works() then
             cache.stream()
@@ -212,7 +228,7 @@ function _M.new(pdk)
     -- Runs when the response headers are available, whether they come from the backend or from the cache.
     function hooks.received(conf, r)
         local lookup = r.cache
-        local was_looked_up = lookup.upstream_id
+        local was_looked_up = lookup.upstream_id -- only cache.begin sets it
         local cache_status = was_looked_up and get("upstream_cache_status") or nil
         cache.resume(lookup)
         if FROM_CACHE[cache_status] then
@@ -220,8 +236,9 @@ function _M.new(pdk)
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
         elseif lookup.cache_only then
-            -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so it gets a dummy
+            -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so the balancer gives it a dummy
             -- server that responds with 503. If the route expects TLS, the handshake with that server can fail, and nginx reports 502.
+            -- Change that to 503 too.
             if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
                 r:set_reason(r.no_backend_reason)

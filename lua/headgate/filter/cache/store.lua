@@ -1,7 +1,7 @@
---- Decides whether nginx stores a backend's response in the cache. It also keeps track of three things:
+--- Decides whether nginx stores a backend's response in the cache. It also has three ways to keep requests away from cached entries:
 --   - Invalidation. Each URL can have a generation number, which is part of its cache keys. A new number makes its entries unreachable.
---   - A short bypass. After an uncacheable response, this worker skips the cache for requests of the same kind (BYPASS_SECONDS).
---   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL (BAN_SECONDS).
+--   - A bypass. After an uncacheable response, this worker skips the cache for that URL and variant (see _M.new) for BYPASS_SECONDS.
+--   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL for BAN_SECONDS.
 local freshness = require "headgate.filter.cache.freshness"
 local memory = require "headgate.pdk.memory"
 local ZONE_COUNT = require("headgate.filter.cache.zones").COUNT
@@ -11,14 +11,14 @@ local concat, find, floor, match = table.concat, string.find, math.floor, string
 local _M = {}
 
 local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
--- These errors invalidate an expired entry. Other errors say nothing about the resource, so the entry is kept.
+-- These errors say that the resource is gone or forbidden, so an expired entry for its URL must not be served stale any more.
 local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
 -- When ten requests miss the same entry, nginx sends one to the backend. The other nine wait for it, and check only twice a second.
 -- If the response is uncacheable, they have waited for nothing. So later requests bypass the cache for this long ("hit-for-pass").
 local BYPASS_SECONDS = 60
 local BAN_SECONDS = 86400
 local MIB = 1024 * 1024
--- Part of the disk is kept in reserve. Responses up to this size may use that reserve.
+-- The cache leaves a reserve of disk space free. Only responses up to this size may be stored in that reserve.
 local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
 local MIN_FREE_BYTES = 64 * MIB
@@ -28,7 +28,8 @@ local STREAM_TYPES = {
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
--- Arguments for pdk.memory, a worker's table of expiring values. A bypass depends on no configuration version, and has no size to count.
+-- Arguments for pdk.memory, which is a worker's table of expiring values. Its set() takes a key, a configuration version, a value, a
+-- lifetime and a size. A bypass does not depend on the configuration, and its size is negligible.
 local NO_VERSION, NO_SIZE = 0, 0
 local NO_EXPIRY = 0 -- for the shared dict
 
@@ -46,8 +47,8 @@ end
 --   get(name): reads an nginx variable
 --   now(): returns monotonic seconds
 --   dict: a dict that all workers share
---   cache: access to nginx's cache. cache.space is its size, which is divided into ZONE_COUNT equal zones. cache.free() returns
---     the free disk space above the reserve, and the total free space
+--   cache: access to nginx's cache. cache.space is its size in bytes, which is divided into ZONE_COUNT equal zones.
+--     cache.free() returns two numbers: the free disk space above the reserve, and the total free space
 -- @treturn table functions that take `lookup`, the cache state of a request:
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
@@ -68,16 +69,18 @@ function _M.new(deps)
         bypassed_variants:set(lookup.variant, NO_VERSION, true, seconds, NO_SIZE)
     end
 
-    --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. The counter starts at the current
-    -- time, so no number is reused after the dict has evicted the counter.
+    --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. A missing counter starts at the current
+    -- time in milliseconds. So if the dict evicts a counter, the new counter does not repeat an earlier generation.
     function self.invalidate(url)
         dict:incr(url, 1, floor(ngx.now() * 1000))
     end
 
-    --- @treturn boolean whether the request should use the cache
+    --- Decide whether a request may use the cache, or must skip it because of a ban or a bypass.
+    -- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
     function self.admits(lookup)
-        -- A shared dict stores a second number ("flags") with each value. We use it for the Unix time at which a ban ends.
+        -- The dict's value for a URL is its generation. The second result is the entry's "flags", in which check_download_size stores the
+        -- Unix time at which a ban ends.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
         if lookup.cache_only then -- without a backend, always try the cache
@@ -87,10 +90,11 @@ function _M.new(deps)
         return use_cache, generation
     end
 
-    -- Called while a response of unknown length is downloaded. If it gets too large, ban its URL, and return false to abort it.
+    -- Called while a response of unknown length is downloaded, with the number of bytes so far. Return true to let the download continue.
+    -- If the response is too large, or would use up the disk's reserve, ban its URL, and return false to abort the download.
     local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
-            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then
+            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then -- the first result of free() is the space above the reserve
                 return true
             end
         end
@@ -103,9 +107,10 @@ function _M.new(deps)
         return false
     end
 
-    --- Return all values of a response header, joined by commas. Neither of our two sources is complete: before nginx 1.23 the variable
-    -- has only the backend's first value, and a filter may have overwritten ngx.header. For example, if the backend has sent "private"
-    -- and a filter has replaced that with "max-age=60", the result is "private, max-age=60".
+    --- Return all values of a response header, joined by commas. `variable` is the nginx variable that has the backend's header. Neither
+    -- that variable nor ngx.header is complete on its own: before nginx 1.23, the variable has only the backend's first value, and a filter
+    -- may have overwritten ngx.header. So the result combines both. For example, if the backend has sent "private" and a filter has
+    -- replaced that with "max-age=60", the result is "private, max-age=60".
     local function full_header(name, variable)
         local from_backend, outgoing = get(variable), ngx.header[name]
         outgoing = type(outgoing) == "table" and concat(outgoing, ", ") or outgoing
@@ -149,9 +154,10 @@ function _M.new(deps)
         return buffering:lower() ~= "no"
     end
 
-    --- Return the status of the response that would be cached, which can differ from the status for the client. If the client has sent
-    -- If-None-Match, nginx may hold a full 200, from the backend or from a revalidated entry, and still respond with 304.
-    -- The result is then 200. It is 304 only if nginx merely passes on the backend's 304, and has no body to store.
+    --- Return the status of the response that would be cached. That is the client's status, except that a 304 has two possible origins:
+    --   - nginx has a full 200, from the backend or from a revalidated entry, and has itself answered the client's If-None-Match with 304.
+    --     The result is then 200.
+    --   - The backend has sent the 304, and nginx passes it on. There is no body to store, and the result is 304.
     local function status_for_cache(revalidated)
         local status = ngx.status
         if status ~= NOT_MODIFIED then
@@ -180,13 +186,15 @@ function _M.new(deps)
         end
         local response = describe_response(status, revalidated)
         local length = tonumber(get("upstream_http_content_length"))
+        -- fresh_until is nil if the response must not be cached.
         local fresh_until, stale_while_revalidate, stale_if_error = freshness.of(lookup.conf, response, ngx.time())
         -- A response is storable if its headers allow that, it fits, and no error page replaces it.
         local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
         local is_storable = fresh_until and has_space_for(length) and not gets_error_page
         if not is_storable then
-            -- An error such as 500 says nothing about the resource. Any other response supersedes an expired entry,
-            -- which must then no longer be served stale.
+            -- A success, a redirect or one of INVALIDATING_ERRORS shows the resource's current state, and that state is not cacheable. So
+            -- start a bypass, and invalidate the expired entry, which nginx could otherwise still serve stale. Any other error, such as
+            -- 500, may be temporary, and changes nothing.
             if status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
                 bypass_for(lookup, BYPASS_SECONDS)
                 if cache_status == "EXPIRED" then
@@ -196,7 +204,8 @@ function _M.new(deps)
             return
         end
         if not cache_status then
-            -- This request has bypassed the cache, so nginx cannot store its response. End the bypass for the next request.
+            -- This request has skipped the cache, so nginx cannot store its response. But the response shows that the URL is cacheable
+            -- again. End the bypass, by setting its lifetime to 0, so that the next request fills the cache.
             bypass_for(lookup, 0)
             return
         end

@@ -17,8 +17,8 @@ local COUNT = _M.COUNT
 -- COUNT is a power of two, so any odd stride visits all zones.
 local ODD_STRIDES = COUNT / 2
 local ORDER_COUNT = COUNT * ODD_STRIDES
--- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___".
--- This speeds up nginx's search for a zone, which compares only names of equal length.
+-- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___". The names thus have
+-- 32 different lengths. That speeds up nginx's search for a zone, which compares the characters only of names of equal length.
 local NAME_LENGTHS = 32
 -- The dict key of the shared list. The list holds the time of each namespace's last renewal, such as "blog=7200 shop=9000".
 -- The same dict also has keys for URLs, but those are longer than this key, so they cannot collide with it.
@@ -28,7 +28,8 @@ local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
 -- Stands in for the renewal time of a namespace without an entry. It lies so far back that the renewal is always due.
 local NEVER_RENEWED = -RENEW_AFTER
 
---- Return the i-th zone in the preference order that a hash selects.
+--- Return the zone at position i of a preference order, counting from 0. Only hash % ORDER_COUNT matters, so a caller may pass that
+-- remainder instead of the whole hash.
 local function preferred_zone(hash, i)
     -- The lowest 6 bits of the hash select the first zone, and the next 5 bits select one of the strides 1, 3, ..., 63.
     local stride_index = floor(hash % ORDER_COUNT / COUNT)
@@ -36,8 +37,9 @@ local function preferred_zone(hash, i)
     return (hash + i * stride) % COUNT
 end
 
---- Assign the zones round-robin: each namespace takes the first free zone in its preference order. So most zones keep their owner when
--- a namespace comes or goes. If no zone is left, a namespace shares its first choice.
+--- Assign the zones round-robin: in each turn, one namespace takes the first free zone in its preference order. That order depends only on
+-- the namespace's name, so most zones stay with their namespace when another one comes or goes. With more namespaces than zones, each
+-- namespace that finds no free zone shares the first zone of its order.
 -- @treturn table maps each namespace to its set of zones
 local function assign_zones(namespaces, crc32)
     local zones_by_namespace, taken, free_count = {}, {}, COUNT
@@ -73,8 +75,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write at the same time, one update is
--- lost, and that worker repeats it a second later.
+--- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write the list at the same time, one
+-- update is lost. The worker that lost it notices that when it reads the list a second later, and writes it again.
 local function sync_namespaces(self, namespace, now)
     local list_text = self.dict:get(LIST_KEY) or ""
     local renewal_times, namespaces = {}, {}
@@ -113,7 +115,8 @@ local function sync_namespaces(self, namespace, now)
     self.zone_name_cache = {} -- by namespace, and then by preference order
 end
 
--- Find the first zone in a URL's preference order that belongs to the namespace, and cache its name.
+-- Find the first zone in a URL's preference order that belongs to the namespace. Return the zone's name, and cache it. `order` is the URL's
+-- hash modulo ORDER_COUNT.
 local function choose_zone(self, namespace, order)
     local owned_zones, i = self.zones_by_namespace[namespace], 0
     while not owned_zones[preferred_zone(order, i)] do
@@ -135,7 +138,7 @@ function _M:of(namespace, hash)
     if now - self.list_read_at >= 1 or now - (self.renewal_times[namespace] or NEVER_RENEWED) >= RENEW_AFTER then
         sync_namespaces(self, namespace, now)
     end
-    local order = hash % ORDER_COUNT
+    local order = hash % ORDER_COUNT -- the number of the URL's preference order
     local zone_names_by_order = self.zone_name_cache[namespace]
     local cached_zone = zone_names_by_order and zone_names_by_order[order]
     return cached_zone or choose_zone(self, namespace, order)

@@ -9,7 +9,8 @@
 --   header, cookie  the names of the header and the cookie with which a client can choose it
 --   value, pattern  the exact value or the regex that the header must match; without them, the header must be "always" or "never"
 --   session         the name of its sticky cookie
---   mark            identifies the canary inside that cookie's value, because the main backend may use the same cookie
+--   mark            a tag that the values of its sticky cookie contain. The main backend may use the same cookie name, so only the mark
+--                   shows that a session belongs to this canary.
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -60,7 +61,7 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
-    local read = pdk.get
+    local read = pdk.get -- reads an nginx variable
     -- cookie_mark(value) returns the canary mark in a sticky cookie, if it has one.
     local cookie_mark = pdk.builtin.cookie_mark
     -- cookie_is_for(upstream, value) reports whether a sticky cookie from ingress-nginx contains the hash of that upstream.
@@ -91,7 +92,7 @@ function _M.new(pdk)
         if canary.cookie_variable then
             return CHOICES_BY_VALUE[get(canary.cookie_variable) or ""], "cookie"
         end
-        return nil
+        return nil -- the client has made no choice
     end
 
     --- Report whether a sticky cookie was issued for a canary. A cookie from this gateway then contains the canary's mark. After a
@@ -105,10 +106,10 @@ function _M.new(pdk)
         return has_mark or cookie_is_for(upstream, cookie_value)
     end
 
-    -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
+    -- Return a true value if the client has a sticky session with the main backend, and that backend has endpoints.
     local function stays_on_main(conf, r)
         local cookie_value = conf.session_variable and get(conf.session_variable) or ""
-        if cookie_value == "" or cookie_mark(cookie_value) then
+        if cookie_value == "" or cookie_mark(cookie_value) then -- there is no session, or the mark shows that it is a canary's session
             return false
         end
         -- A cookie without a mark can still belong to a canary if ingress-nginx issued it. Only such cookies contain "|".
@@ -119,7 +120,7 @@ function _M.new(pdk)
                 end
             end
         end
-        return r:upstream(r.route.backend or "")
+        return r:upstream(r.route.backend or "") -- nil if the main backend has no endpoints
     end
 
     -- Return the canary for this request and the reason for the choice, or nil for the main backend.
@@ -129,15 +130,18 @@ function _M.new(pdk)
         end
         local list = conf.list
         local random = pdk.random() * conf.draw_limit
-        -- Look at all canaries before deciding, because a sticky session with a later canary beats the choice of an earlier one.
+        -- Look at all canaries before deciding, because a sticky session with a later canary beats the client's opt-in to an earlier one.
         local opted_in_canary, opt_in_source, drawn_canary
         for i = 1, #list do
             local canary = list[i]
-            if r:upstream(canary.upstream) then
+            if r:upstream(canary.upstream) then -- a canary without endpoints gets no requests
+                -- Only a canary with sticky sessions has a mark.
                 if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
-                local choice, source = client_choice(canary, r) -- true: opted in; false: opted out; nil: no choice
+                -- choice is true if the client has opted in, false if it has opted out, and nil if it has done neither. The first opt-in
+                -- wins. A client that has opted out is also excluded from this canary's random draw.
+                local choice, source = client_choice(canary, r)
                 if choice and not opted_in_canary then
                     opted_in_canary, opt_in_source = canary, source
                 elseif choice == nil and random >= canary.interval_start and random < canary.interval_end then
@@ -164,8 +168,8 @@ function _M.new(pdk)
         end
     end
 
-    -- By returning true, `early` promises that this filter adds no header and has no hook for the response.
-    -- The router can then run the filter itself, which is faster.
+    -- By returning true, `early` promises that this filter adds no header and has no hook for the response. The router can then run the
+    -- filter without an internal redirect to another nginx location, which is faster.
     return { build = build, choose = choose, early = function() return true end }
 end
 

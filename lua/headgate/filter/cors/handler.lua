@@ -6,8 +6,9 @@
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
--- A long Origin is not copied into a Lua string. It is read as a "span": a pointer and a length, with the methods find, lower and sub.
--- So each origin and each part of it below may be a string or a span, and tostring() turns either into a string.
+-- A long Origin is not copied into a Lua string, because long strings from clients can make LuaJIT very slow. It is read as a "span": a
+-- pointer and a length, with the methods find, lower and sub. So an origin, or a part of one, may be a string or a span. tostring() turns
+-- either into a string.
 local without_copy = text.in_place -- makes pdk.get return a span for a long value
 local join = text.join -- like a .. b .. c, but also for spans
 local look_up = text.look_up -- like table[key], but also for spans
@@ -16,24 +17,27 @@ local _M = {}
 
 local NO_CONTENT = 204
 local DEFAULT_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
--- Lua patterns do not work on spans. But sub() returns a Lua string if its result has at most this many bytes, so we match such pieces.
+-- Lua patterns do not work on spans. But sub() on a span returns a Lua string if the result has at most this many bytes. So the code below
+-- applies patterns to pieces of this size.
 local MAX_STRING_BYTES = 127
 local PERMISSION_HEADERS = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials",
     "Access-Control-Expose-Headers",
 }
 
---- Match an Origin against the allowed origins, where "*" stands for exactly one DNS label.
+--- Match an Origin against the allowed origins, in which "*" stands for exactly one DNS label.
+-- conf.allowed_origins is a set, such as { ["https://*.example.com"] = true }.
 -- @treturn string|nil the value for Access-Control-Allow-Origin
 local function match_origin(conf, origin)
-    -- An Origin that contains "*" must not match a wildcard entry literally.
+    -- A client could send the text of a wildcard entry, such as "https://*.example.com", as its Origin. That must not match.
     if not origin or origin:find("*", 1, true) then
         return nil
     end
     local lower_origin = origin:lower()
     local found = look_up(conf.allowed_origins, lower_origin)
     if not found then
-        -- Replace the first label: "https://a.example.com" becomes "https://*.example.com". `dot` is the position of the first dot.
+        -- Try a wildcard in place of the first label: "https://a.example.com" becomes "https://*.example.com". The empty capture "()"
+        -- yields `dot`, the position of the first dot.
         local scheme, dot = match(lower_origin:sub(1, MAX_STRING_BYTES), "^([%w+.-]+://)[%w-]+()%.")
         found = scheme and look_up(conf.allowed_origins, join(scheme, "*", lower_origin:sub(dot)))
     end
@@ -51,7 +55,7 @@ end
 --- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
 local function match_origin_strict(conf, origin)
     if not origin then
-        return origin
+        return origin -- the request has no Origin header
     elseif conf.allows_any_origin then
         return tostring(origin)
     end
@@ -60,7 +64,8 @@ local function match_origin_strict(conf, origin)
     if not scheme then
         return nil
     end
-    -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". Without a port, `port` is "".
+    -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". The search for the colon starts at the last "/" of the
+    -- scheme. If there is no port, `colon` points past the end, so that `port` is "".
     local colon = lower_origin:find(":", #scheme, true) or #lower_origin + 1
     local host, port = lower_origin:sub(#scheme + 1, colon - 1), lower_origin:sub(colon)
     if not is_valid_host(host) or #port > MAX_STRING_BYTES or not find(port, "^:?%d*$") then
@@ -71,7 +76,7 @@ local function match_origin_strict(conf, origin)
     end
     -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
     local found = look_up(conf.allowed_origins, join(scheme, host, port))
-    local dot = 1
+    local dot = 1 -- the search for the next dot starts after this position; it becomes nil in the last round, which tries the bare "*"
     while dot and not found do
         dot = host:find(".", dot + 1, true)
         local parent = dot and host:sub(dot) or ""
@@ -103,12 +108,14 @@ function _M.new(pdk)
             conf.allowed_origins[origin] = true
         end
         conf.allows_any_origin = conf.allowed_origins["*"]
-        -- Decide whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
+        -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials. So if the route
+        -- allows credentials, strict mode echoes the request's Origin instead.
         conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 
-    --- Return the configured methods or headers. If they are "*", echo what the preflight asks for, from the given nginx variable.
-    -- A literal "*" would not do: browsers ignore it for requests with credentials, and it never allows the header Authorization.
+    --- Return the value for Access-Control-Allow-Methods or Access-Control-Allow-Headers. `value` is the configured list. If it is "*",
+    -- echo what the preflight asks for, which the nginx variable `variable` holds. Sending a literal "*" would not do: browsers ignore it
+    -- for requests with credentials, and it never allows the header Authorization.
     local function expand_wildcard(value, variable)
         if value == "*" then
             return get(variable)
@@ -116,6 +123,7 @@ function _M.new(pdk)
         return value
     end
 
+    --- The strict variant of hooks.first: set r.cors, and respond to the request if it is a preflight.
     local function handle_request_strict(conf, r)
         local origin = get("http_origin", without_copy)
         r.cors = conf.sends_wildcard and "*" or match_origin_strict(conf, origin)
@@ -152,7 +160,7 @@ function _M.new(pdk)
         return concat(names, ", ")
     end
 
-    -- In strict mode, remove the backend's own CORS permissions from its response.
+    -- Runs when the backend's response headers have been received. In strict mode, remove the backend's own CORS permissions.
     function hooks.received(conf)
         if not conf.strict then
             return

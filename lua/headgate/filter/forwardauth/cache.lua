@@ -19,8 +19,8 @@ local ANY_STATUS = 0
 -- How long a worker reuses a result without reading the shared dict again.
 local WORKER_CACHE_TTL = 1 -- seconds
 
--- These headers are left out of the key, because they vary between one client's requests and do not identify a user. Any other header
--- may hold a credential.
+-- The key includes all request headers except these, because any header may hold a credential. These headers vary between the requests of
+-- one client, and do not identify a user.
 local IGNORED_HEADERS = {}
 for name in gmatch([[
     accept accept-encoding accept-language cache-control pragma priority purpose referer
@@ -58,6 +58,7 @@ local function write_variable(out, r, name)
     append_part_length(out, part_start)
 end
 
+-- template.reader returns a function(r) that reads an nginx variable.
 local client_cert_status = template.reader("ssl_client_verify")
 local client_cert_fingerprint = template.reader("ssl_client_fingerprint")
 
@@ -73,8 +74,9 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- Scratch tables for write_headers, which are reused to avoid allocations. For each header name, they form a linked list of the indexes
--- at which it occurs, from the last to the first. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
+-- write_headers sorts the headers by name, and must then find the values of each name again, even if a name is repeated. These tables let
+-- it do so, and are reused to avoid allocations. last_index maps a name to its last header, and previous_index leads from there to the
+-- earlier headers of that name. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
 --   names = { "a", "b", "a" }
 --   last_index = { a = 2, b = 1 }
 --   previous_index[2] = 0, and previous_index[0] = END_OF_LIST
@@ -106,24 +108,26 @@ end
 
 --- Report whether an nginx variable can identify the user, like $cookie_session and unlike $uri or $remote_addr.
 local function identifies_user(name)
-    if name == "http_host" or name == "ssl_client_verify" then
+    if name == "http_host" or name == "ssl_client_verify" then -- these have the prefixes below, but identify nobody
         return false
     end
     local is_request_field = find(name, "^http_") or find(name, "^cookie_") or find(name, "^arg_")
     return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
---- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different
--- credentials never share a key. The user's template adds further variables, and decides whether one result covers several paths:
+--- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different credentials
+-- never share a key. The user also configures a template with further variables. If the template has a credential, a variable that
+-- identifies the user, it decides whether one result covers several paths:
 --   "${http_authorization}"        one result for all paths
 --   "${http_authorization}${uri}"  one result for each path
 --   "${remote_addr}"               one result for each URL, because the template has no credential
 -- @tparam table settings
 --   key: the template, such as "${http_authorization}"
---   scope: a hash of the settings, with which every key starts. The template's literal text is part of it, and is not written again.
+--   scope: a hash of the settings, with which every key starts. The hash covers the template's literal text, so only the template's
+--     variables have to be written.
 -- @tparam function write_target writes the path and query of the auth-url
--- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
--- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
+-- @treturn function function(buffer, r). It returns false if the request must not be cached. That is the case if the template has
+--   credentials but all of them are empty, or if the request selects a Kubernetes cluster for testing with the header Headgate-Cluster.
 function _M.key_writer(settings, write_target)
     -- part_writers[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
     local part_writers, is_credential = {}, {}
@@ -174,7 +178,7 @@ function _M.lifetime(lifetimes_by_status, response)
     if find(cache_control, "no%-cache") or find(cache_control, "no%-store") or find(cache_control, "private") then
         return 0
     end
-    -- The cache stores no variants, so it tolerates only these two names in Vary.
+    -- The cache stores only one result for each key, so it cannot honor Vary. It tolerates only these two names in that header.
     for name in gmatch(lower(concat(headers.vary or EMPTY, ",")), "[^%s,]+") do
         if name ~= "accept-encoding" and name ~= "origin" then
             return 0
@@ -196,7 +200,8 @@ function _M.new(dict, now)
     return setmetatable({ dict = dict, worker_cache = memory.new(now) }, mt)
 end
 
---- @param config_version the worker's copies expire when it changes
+--- Look a key up in this worker's own cache, and then in the shared dict.
+-- @param config_version the version of the configuration; the entries in the worker's own cache expire when it changes
 -- @treturn table|nil the cached result. Requests share it, so it must not be changed.
 function _M:get(key, config_version)
     local result = self.worker_cache:get(key, config_version)

@@ -27,7 +27,8 @@ local function must(value, err)
     return value or error(err, 0)
 end
 
---- Report whether a server may make an edit. It may not change headers that control framing or routing.
+--- Report whether a server may make an edit. It may not change the headers that describe the client's connection or body, which are listed
+-- in http.head.NOT_PASSED. Nor may it change CDN-Loop, the header with which the gateway detects request loops.
 local function is_allowed_edit(edit)
     local lower_name = edit[NAME]:lower()
     local is_valid_name = lower_name:find("^[%w!#$%%&'*+.^_`|~-]+$")
@@ -46,7 +47,8 @@ local function validate_edits(edits, totals)
     end
 end
 
---- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
+--- Return the edits that copy the headers of a server's rejection to the client's response. The authentication method `external` of
+-- EdgePolicies uses this function. It raises an error if validate_edits rejects the headers.
 function _M.rejection_header_edits(response)
     local no_check = nil -- parsing a rejection needs no settings
     local all = http_protocol.parse_response(no_check, response).response_edits
@@ -60,26 +62,28 @@ function _M.rejection_header_edits(response)
     return edits
 end
 
---- Return the request's headers for the server. Headers that describe the original request, such as X-Forwarded-Host, are trusted by
--- the server. So their values come only from the gateway or the route's header edits, never from the client.
+--- Return the request's headers as the authorization server should see them. The server trusts the headers that describe the original
+-- request, such as X-Forwarded-Host. So their values come only from the gateway or the route's header edits, never from the client.
 local function sanitized_headers(check, r)
     local get = r.get -- reads an nginx variable
     local all = headers.all(r)
+    -- `overrides` maps each of these header names to the value that the server gets, or to false if the header is to be removed.
     local overrides = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
-    for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
-        overrides[name] = false -- false removes the header
+    for _, name in ipairs(http.DESCRIBING) do -- names such as x-original-url and x-forwarded-method
+        overrides[name] = false
     end
-    -- With trusted proxies (the listener "forwarded"), $headgate_port may come from a request header. Drop the port unless it equals
-    -- the port that the gateway itself has determined.
+    -- r.listener is "forwarded" if trusted proxies may be in front of the gateway. X-Forwarded-Port, whose value is $headgate_port, may
+    -- then have been taken from the request. Keep it only if it equals $headgate_own_port, the port that the gateway has determined itself.
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
-    -- The route may also edit headers, with a RequestHeaderModifier filter. check.after is the number of its edits that come before
-    -- this check. If one of them sets X-Forwarded-Host, for example, the server gets that value.
+    -- The route may also edit headers, with a RequestHeaderModifier filter. Its first check.after edits come before this check, and `all`
+    -- already reflects them. Their values come from the route and not from the client, so the overrides must not undo them. For example, if
+    -- an edit sets X-Forwarded-Host, the server gets that value.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local lower_name = edit[NAME]:lower()
-        if overrides[lower_name] ~= nil then
+        if overrides[lower_name] ~= nil then -- only the headers in `overrides` are affected
             if edit[ACTION] == "remove" then
                 overrides[lower_name] = false
             else
@@ -124,8 +128,9 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- Return one fingerprint for each server. The router compares fingerprints to tell whether two routes have the same protection.
--- Header edits before a check can change the server's decision, so the ID of the route's edits is then part of the fingerprint.
+--- Return one fingerprint for each check. The router compares fingerprints to tell whether two routes have the same protection. Header
+-- edits that come before a check can change the server's decision. So if there are any, the fingerprint includes the ID of the route's
+-- RequestHeaderModifier.
 function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
@@ -135,6 +140,7 @@ function _M.checks(conf, route, serialize)
     return unpack(fingerprints)
 end
 
+--- Create the hooks. `pdk` is the proxy's interface for filters: pdk.get reads an nginx variable, and pdk.call sends a subrequest.
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
@@ -144,8 +150,8 @@ function _M.new(pdk)
     --   { status, body, response_edits } for a rejection
     local function call_server(check, r, body)
         r:refresh() -- the configuration may have changed during an earlier check
-        local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
-        -- $hg_loop is the next CDN-Loop header. It is empty if the request has passed through headgate too often.
+        local upstream = must(r:upstream(check.to.upstream), "it has no endpoints") -- In these messages, "it" is the server.
+        -- $hg_loop is the value of CDN-Loop for the next hop. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and grpc_protocol or http_protocol
         -- target.of returns the normalized path and query. check.path, if set, changes the path for the server.
@@ -153,20 +159,20 @@ function _M.new(pdk)
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for_server(check, r),
         })
-        -- Only a server outside the cluster could lead back to a gateway, so only such a server gets CDN-Loop.
+        -- A server outside the cluster could send the subrequest on to a gateway, and so cause a loop. Only such a server gets CDN-Loop.
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
         request.body = subrequest.body
-        request.repeatable = true -- safe to send again despite a body
+        request.repeatable = true -- The request may be retried, even if it has a body.
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        -- Calls with HTTP/2 or verified TLS go through an internal proxy in nginx, and request.through is then set. That proxy responds
-        -- with 502 if its connection fails, and never retries a POST. So retry once here.
+        -- pdk.call cannot itself speak HTTP/2 or verify TLS certificates. It sends such calls through an internal nginx server, and
+        -- request.through is then set. That server responds with 502 if its connection fails, and never retries a POST. So retry once here.
         if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
         local result = protocol.parse_response(check, response)
-        validate_edits(result.request_edits or EMPTY, r.ext_authz)
+        validate_edits(result.request_edits or EMPTY, r.ext_authz) -- r.ext_authz has the request's running totals; see hooks.access
         validate_edits(result.response_edits, r.ext_authz)
         return result
     end
@@ -212,10 +218,13 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        -- run_check appends the servers' response edits to this list, and hooks.header applies them. To save a table for each request,
-        -- the list also carries the two totals for validate_edits.
+        -- r.ext_authz serves two purposes, which saves a table for each request. Its two named fields are the running totals for
+        -- validate_edits. Its array part collects the servers' edits of the response: run_check appends them, and hooks.header applies
+        -- them.
         r.ext_authz = { edit_count = 0, edit_bytes = 0 }
-        r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
+        -- A client could pass the checks of this host, and name another host of this gateway in X-Forwarded-Host. pin_host() resets
+        -- such a header.
+        r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`
                 r:note("the authentication server " .. check.to.upstream
@@ -234,6 +243,7 @@ function _M.new(pdk)
         end
     end
 
+    --- Apply the response header edits that the servers have asked for.
     function hooks.header(_, r)
         r.response.edit(r.ext_authz or EMPTY)
     end

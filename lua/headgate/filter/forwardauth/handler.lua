@@ -1,8 +1,9 @@
 --- The filter for the auth-url annotation (the `external` part of basicauth.Filter in Go). It asks an authentication server about the
 -- request `r`, and fails closed: only an explicit success allows the request.
 --
--- If the route also has a password, the basicauth filter has left its result in r.password_status. As with nginx's `satisfy`, one
--- success is enough if conf.any is set; otherwise both checks must pass.
+-- A route may require a password too (conf.password). The basicauth filter then runs first, and leaves its result in r.password_status: 200
+-- for a valid password, and 401 for a wrong one. Both checks must pass, unless conf.any is set. conf.any stands for the annotation
+-- "satisfy: any", with which one success is enough.
 --
 -- The proxy calls hooks.build once before it uses a route's settings (`conf`), hooks.access for each request, and hooks.header for each
 -- response. hooks.access ends the request by returning true, which is the result of r:answer, r:redirect and r:challenge.
@@ -10,19 +11,22 @@ local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 
 local _M = {
-    -- This filter shares its settings with the basicauth filter, and handles conf.external.
+    -- This filter shares its settings with the basicauth filter. It runs only if their field `external` is set.
     part = "external",
-    -- These settings do not affect who is allowed, so the fingerprint (see _M.checks) leaves them out.
+    -- These settings do not affect who is allowed. The router leaves them out when it compares the checks of two routes.
     ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
 local EMPTY = {}
 local CHECK_ID = "auth-url"
--- The server may replace these headers. But clients send them legitimately, so they are not removed as forged identity headers.
+-- A route can copy headers such as X-User from the authentication server's response into the backend request. A client could forge such a
+-- header, so the proxy removes it from the client's request before any filter runs. These two headers are exempt from that early removal,
+-- because clients send them legitimately.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- Return a fingerprint of the check. The router compares fingerprints to tell whether two routes have the same protection. Equal
--- settings that contain a variable such as ${namespace} can expand differently, so the route's Kubernetes object is then included.
+--- Return a fingerprint of the check, whose settings are `external`. The router compares fingerprints to tell whether two routes have the
+-- same protection. With a variable such as ${namespace}, equal settings mean different checks for different Ingresses. So in that case, the
+-- fingerprint also includes the route's Kubernetes object (route.source).
 function _M.checks(external, route, serialize)
     local fingerprint = serialize(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
@@ -33,7 +37,9 @@ function _M.checks(external, route, serialize)
     return fingerprint
 end
 
---- Describe the check for `headgate explain`. The server is not called, and the request continues as if it had passed.
+--- Describe the check for `headgate explain`, where r:note adds a line to the output. The authentication server is not called, and the
+-- request continues as if it had passed.
+-- `server` is the client for the authentication server, from auth_url.new.
 local function explain(conf, r, server)
     local external = conf.external
     local password_suffices = conf.any and conf.password
@@ -48,7 +54,8 @@ local function explain(conf, r, server)
     r:note((password_suffices and "failing that, " or "") .. "the authentication server "
         .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
     if external.signIn then
-        local page = external.fill_sign_in(r):match("^[^?]*") -- the query may hold a token
+        -- fill_sign_in returns the URL of the sign-in page for this request. Leave out its query, which may hold a token.
+        local page = external.fill_sign_in(r):match("^[^?]*")
         r:note("a client that is not signed in is redirected to " .. page)
     end
 end
@@ -66,11 +73,11 @@ local function authenticate(conf, r, server)
             needs_server = password_status == 200 -- the password is right, and the server must agree
         end
         if not needs_server then
-            return password_status, { r.password_challenge }
+            return password_status, { r.password_challenge } -- the challenge is basicauth's value for WWW-Authenticate
         end
     end
-    -- Call server.check(conf.external, r), which sends the subrequest. For the duration of that call, with_disclosed restores the
-    -- client's headers that the proxy has removed as credentials of this check (see hooks.build).
+    -- Call server.check(conf.external, r), which sends the subrequest. The proxy has removed headers such as X-User from the client's
+    -- request (see hooks.build), but the server may see them. So with_disclosed puts them back for the duration of the call.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     local server_rejected = result.status == 401 or result.status == 403
@@ -88,16 +95,18 @@ function _M.new(pdk)
 
     -- `owner` is the level at which the filter is attached, such as the Gateway or the route.
     function hooks.build(conf, route, owner)
-        -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy to leave the
-        -- allow-list to hooks.access, instead of rejecting such a client.
+        -- The proxy normally rejects a client that is not on the route's IP allow-list. With "satisfy: any", such a client may still sign
+        -- in. This flag tells the proxy to leave the allow-list to hooks.access.
         conf.checks_allow_list = conf.any
         auth_url.build(conf.external)
-        -- Protect the headers that are copied from the server's response to the backend request, such as x-user.
+        -- Protect the headers that are copied from the server's response to the backend request. There are two lists of their names, in the
+        -- same order: normalized_copied_names has "x-user" where conf.external.copied has the configured spelling, such as "X-User".
         for _, name in ipairs(conf.external.normalized_copied_names) do
             if not CLIENT_HEADERS[name] then
                 -- The backend trusts this header, so the proxy removes any value that the client sent.
                 credentials.declare_identity(route, name, "server")
-                -- Only the authentication server still gets the client's value. It may be a token that the server exchanges for another.
+                -- Declaring the header as a credential too makes the proxy save the client's value, for the authentication server only. The
+                -- value may be a token that the server exchanges for another.
                 credentials.declare_credential(route, name, { id = CHECK_ID, owner = owner })
             end
         end
@@ -125,7 +134,7 @@ function _M.new(pdk)
             return set_backend_headers(conf, r)
         end
         r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             return explain(conf, r, server)
         end
         local status, challenges = authenticate(conf, r, server)

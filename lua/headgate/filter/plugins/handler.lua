@@ -1,7 +1,8 @@
 --- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
 --
--- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log.
--- If a hook fails, the request must_fail too, unless the plugin is optional.
+-- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log. If a hook
+-- fails, the request fails too, unless the plugin is optional. This module is itself a filter with hooks of the same names, in the table
+-- `hooks`. Each of them runs the matching hook of every plugin.
 --
 -- A route has a list of entries. Each `entry` stands for one plugin in one policy, and lasts for many requests. A `state` belongs to
 -- one entry and one request. `r` is that request; plugins get only a restricted view of it (view.lua).
@@ -20,8 +21,11 @@ local NO_ERROR_PAGE = {
     [499] = true,
 }
 
---- Prepare the settings that a policy gives to a plugin (plugins.Use in Go). `endpoints` are the URLs that the plugin may call.
--- `claims` caches the plugin's private copies of clients' identity claims.
+--- Prepare the settings that a policy gives to a plugin. `pushed` is what the daemon has sent (plugins.Use in Go). The result has:
+--   config     the plugin's configuration, which each of its hooks receives
+--   endpoints  the services that the plugin may call, by URL
+--   claims     a cache that view.lua fills with the plugin's own copies of identity claims. Its keys are weak, so that the garbage
+--              collector can remove the entries.
 local function build_settings(pushed)
     local endpoints = {}
     for _, endpoint in ipairs(pushed.endpoints) do
@@ -35,7 +39,7 @@ end
 
 -- Send the response that a plugin has asked for. Return true, which stops the remaining plugins.
 local function send_response(r, response)
-    r.response.edit(response) -- applies the header edits, which are in the array part of the table
+    r.response.edit(response) -- the array part of `response` lists the plugin's header edits, such as { "set", name, value }
     -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
     if not response.body and response.status >= 400 and not NO_ERROR_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
@@ -67,13 +71,14 @@ end
 function _M.new(pdk)
     local ngx = ngx
     local view_mt = view.metatable(pdk)
-    -- The daemon pushes each plugin's code and settings to nginx. These caches look them up by name and configuration version (r.stamp).
+    -- The daemon pushes each plugin's code and settings to nginx. pdk.setting(prepare) returns a cache of such pushed values, which it
+    -- passes through `prepare`. A lookup takes the value's name and the configuration version (r.stamp).
     local code_cache = pdk.setting(code.load)
     local settings_cache = pdk.setting(build_settings)
     local hooks = {}
 
-    --- Load a plugin's code and settings. The entry keeps both, so an update does not affect requests in progress.
-    -- Return the settings, or nil if either is missing.
+    --- Load a plugin's code and settings. Return the settings, or nil if either is missing. The entry keeps what was loaded, so a request
+    -- in progress runs the same version of the plugin in all its phases, even if the daemon pushes an update meanwhile.
     local function load_entry(entry, r)
         local code_name, settings_name = entry.code, entry.use
         entry.loaded_code = code_cache:get(code_name, r.stamp)
@@ -86,16 +91,18 @@ function _M.new(pdk)
         entry.store = pdk.store("plugins", entry.policy) -- a key-value store that all workers share
     end
 
-    -- `tick` runs once a second, and starts the plugins' periodic background tasks.
+    -- Each worker calls the hook `tick` once a second. It starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
-    --- Return a plugin's state for this request. The state is saved in the request only if a later phase will need it.
+    --- Return a plugin's state for this request, and create it on first use. It is saved in r.plugins only if the plugin has a hook that
+    -- runs after the access phase.
     local function state_of(entry, r)
         local state = r.plugins and r.plugins[entry]
         if not state then
             state = {
                 r = r, entry = entry, settings = entry.settings or load_entry(entry, r), hook = false,
-                -- Plugins do not run for `headgate explain`, or for a request that matches the policy's `except` list.
+                -- Plugins do not run in the dry run of `headgate explain` (r.explaining), or for a request that matches the policy's
+                -- `except` list (r:exempt).
                 disabled = r.explaining or r:exempt(entry) or false,
             }
             if entry.runs_after_access then
@@ -149,7 +156,8 @@ function _M.new(pdk)
             return r:answer(500, "plugin-failed") -- sends the route's error page
         elseif state.answer then -- the plugin has asked to send its own response
             return send_response(r, state.answer)
-        elseif entry.has_hook.body and not state.disabled then -- its body hook needs the whole, uncompressed response
+        elseif entry.has_hook.body and not state.disabled then
+            -- The body hook needs the whole, uncompressed response. Save Accept-Encoding, so that hooks.header can restore it.
             r.plugin_accept_encoding = r.plugin_accept_encoding or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
@@ -178,7 +186,8 @@ function _M.new(pdk)
     end
 
     -- Pass one chunk of the response through a plugin. ngx.arg holds the chunk and the flag for the last chunk.
-    -- If the plugin must_fail, it is too late for an error status. Returning true, for this and every later chunk, aborts the response.
+    -- If the plugin fails, it is too late for an error status. The function then returns true for this chunk and for every later one, which
+    -- aborts the response.
     local function run_body(entry, r)
         local state = state_of(entry, r)
         if state.body_aborted or not state.edits_body then
@@ -233,9 +242,11 @@ function _M.new(pdk)
     function hooks.log(chains, r) return chains.log(r) end
 
     function hooks.header(chains, r)
-        -- run_access may have removed Accept-Encoding. Restore it, so that the gateway can compress the response for the client.
-        -- On a route with a cache, it must stay removed: nginx would store the uncompressed response as the variant for, say, gzip,
-        -- or would send the header to the backend after all.
+        -- run_access may have removed Accept-Encoding, to get an uncompressed response from the backend. Restore the header, so that the
+        -- gateway itself can compress the response for the client.
+        --
+        -- On a route with a cache (r.cache), the header must stay removed. With "Accept-Encoding: gzip" restored, nginx would cache the
+        -- uncompressed response as the gzip variant, or would send the header to the backend after all.
         if r.plugin_accept_encoding and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end

@@ -2,10 +2,11 @@
 -- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 --
--- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. In both, the field
--- `snippet` is the interpreter's state, and route.steps holds the settings of the route's filters.
+-- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. One request can have several
+-- alternative paths, and so several dry runs. In both objects, the field `snippet` is the state of the snippet's interpreter, and
+-- route.steps holds the settings of the route's filters, by name. The snippet filter's name is "rules".
 local access = require "headgate.filter.snippet.access"
-local original_headers = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims" -- shows a snippet the request headers that the proxy has removed
 local text = require "headgate.pdk.text"
 
 local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, text.toggle_trailing_slash
@@ -24,9 +25,10 @@ local function mark_refused(trial)
     return true
 end
 
---- Make conditions on the path ignore letter case and a trailing slash, as some backends do. A condition gets only a string, and does
--- not know which variable it came from. So we recognize the path by its value, and compare all other strings exactly.
--- @tparam table is_path the set of the values of $uri and $request_uri, such as "/Admin/" and "/Admin/?x=1"
+--- Make the snippet's conditions on the path ignore letter case and a trailing slash, as some backends do. Conditions on other values, such
+-- as headers, must stay exact. But the functions below receive only a string, and do not know which variable it came from. So they treat a
+-- string as the path if it equals $uri or $request_uri.
+-- @tparam table is_path the set of those two values, such as "/Admin/" and "/Admin/?x=1"
 local function match_paths_loosely(trial, is_path)
     -- Wrap the request's regex engine: match a path case-insensitively, and then again with its trailing slash added or removed.
     local re = trial.re
@@ -52,6 +54,7 @@ end
 
 --- Replace the trial's methods, so that it has no side effects, and so that nginx's path variables show the alternative path.
 local function replace_methods(trial)
+    -- Every method that would send a response only marks the trial as refused.
     trial.answer, trial.respond, trial.redirect, trial.fail = mark_refused, mark_refused, mark_refused, mark_refused
     trial.restart = return_true -- routing the request again ends the snippet, but is not a refusal
     trial.set_path = set_path
@@ -70,7 +73,9 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
-    -- The limits come from the block in which the request has ended up, and from the block for the Ingress's own paths.
+    -- The limits come from two blocks (scopes) of the snippet. r.snippet.scope is the block in which the request has ended up, such as a
+    -- location. program.paths holds the directives that apply to the Ingress's own paths. `rates` lists a block's limit_req directives, and
+    -- `inFlight` its limit_conn directives.
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
             for _, limit in ipairs(list) do
@@ -83,8 +88,9 @@ end
 
 --- Report whether the real request evades a rewrite or a limit that applied in one of its dry runs. For example, a client asks for
 -- /login;x. A limit_req that counts only /login misses that request, but it would have counted the alternative path /login.
+-- _M.refuses has recorded the results of the dry runs in real.alternative_is_rewritten and real.alternative_zones.
 local function evades(real)
-    local real_was_rewritten = real.snippet and real.snippet.is_internal_request
+    local real_was_rewritten = real.snippet and real.snippet.is_internal_request -- nginx calls a rewritten request "internal"
     if real.alternative_is_rewritten and not real_was_rewritten then
         return true
     end
@@ -98,7 +104,8 @@ local function evades(real)
 end
 
 --- Run the snippet on one alternative path.
--- @tparam function run_program the interpreter from flow.lua
+-- @tparam function run_program the snippet interpreter from flow.lua; it returns true if the snippet has ended the request's processing
+-- @tparam table conf the settings of the snippet filter; conf.program is the compiled snippet
 -- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
 -- @treturn boolean true if the snippet would respond itself instead of passing the request on
 function _M.refuses(run_program, conf, trial, has_trusted_proxies)
@@ -106,31 +113,33 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     local path_before_run = trial.path
     replace_methods(trial)
     -- Give the trial the real request's context.
-    trial.carried = real.carried -- if a rewrite on another route has led here, the interpreter's state from that route
+    trial.carried = real.carried -- set if a snippet on another route has rewritten the request to this route; that snippet's state
     trial.removed = real.removed -- forged headers that the proxy has removed
     trial.withheld = real.withheld -- credentials that the proxy has removed
+    -- Note whether the client has sent a TLS certificate. That counts only if the route has the filter that asks for one. nginx reports
+    -- "NONE" if no certificate was sent.
     local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
-    -- Note whether the client has sent a TLS certificate. nginx reports "NONE" if it has not.
     trial.client_certificate = asks_for_certificate and (trial.get("ssl_client_verify") or "NONE") ~= "NONE"
 
     -- Start with a fresh interpreter state.
     trial.snippet = {
         scope = conf.program.paths, -- the current block; at first, the block for the Ingress's own paths
         values = {}, -- the variables
-        pending_access_lists = {},
+        pending_access_lists = {}, -- the allow/deny lists that the run collects for access.check
         copied = 0, -- the total size of the variables that were read, which is limited
         requested_path = trial.path,
-        is_internal_request = real.carried ~= nil, -- nginx's term for a request that has been rewritten
+        is_internal_request = real.carried ~= nil,
     }
     local carried_values = real.carried and real.carried.values
     for name, value in pairs(carried_values or EMPTY) do
         trial.snippet.values[name] = value
     end
     original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
-    local stopped = run_program(conf, trial) or access.check(conf, trial)
+    local stopped = run_program(conf, trial) or access.check(conf, trial) -- access.check applies the snippet's allow and deny lists
 
-    -- A limit or a rewrite is no refusal. It matters only if the real request does not meet it too. So collect these results on the
-    -- real request. After all dry runs, our caller (route/protection/ambiguity.lua) compares them by calling real:evades().
+    -- The dry run may have passed through a limit or a rewrite. Neither is a refusal. They matter only if the real request escapes them,
+    -- and that is not known yet, because the snippet has not run for it. So record them on the real request, together with the method
+    -- evades(), which route/protection/ambiguity.lua calls after the filters.
     if not stopped then
         real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(trial)) do

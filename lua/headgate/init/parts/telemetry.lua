@@ -24,19 +24,19 @@ local traffic = require "headgate.telemetry.traffic"
 local ngx = ngx
 local config_dict = core.dict -- the shared dict that holds the configuration
 local monotonic_now = core.now
-local yield = core.yield
+local yield = core.yield -- sleeps for a millisecond, so that other requests can run
 local state = core.state -- this worker's view of the configuration; stamp() identifies its version
-local variables = core.variables
+local variables = core.variables -- fast access to nginx variables
 local get_variable = core.get
 local handover = core.handover -- holds the routing result of the current request
 local headers = core.headers
-local peer_registry = balancing.peers
+local peer_registry = balancing.peers -- peer_registry.runtimes has the load balancer's state of each upstream, by ID
 local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its routes, or nil
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
--- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly. The Lua wrappers end in tail calls,
--- which LuaJIT cannot compile. Returning a local variable avoids such a tail call here.
+-- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly, because LuaJIT cannot compile the tail calls
+-- in which those Lua wrappers end. For the same reason, both functions store their result in a variable before they return it.
 
 --- Return the wall-clock seconds since the current request began.
 local function request_age()
@@ -51,8 +51,9 @@ local function request_start()
     return seconds
 end
 
--- The metrics of each route and of each upstream are stored under one string, its label. The next three functions tell the metrics
--- module whether a label is still in use, so that it can drop the metrics of deleted routes and upstreams.
+-- The metrics of a route or an upstream are stored under one string, which is called its label. For example, a route's label
+-- "shop.example.com\nshop/web\nweb\n80" has its hostname, its Ingress, and the name and port of its Service. The metrics module calls
+-- is_label_in_use below to find the metrics of deleted routes and upstreams, and drops them. The next two functions are its helpers.
 
 --- has_gateway_route(hostname, label) reports whether a route with this label exists on any listener of a Gateway.
 local has_gateway_route = gateway_hosts.label_finder({
@@ -92,20 +93,21 @@ local request_metrics = metrics.new({
     numbers = variables, -- reads nginx variables as numbers
     fields = request_fields, -- reads values directly from nginx's request struct
     handover = handover, age = request_age, peers = peer_registry, exists = is_label_in_use,
-    -- Receives the request counts of each second.
+    -- `traffic` passes each route's latest counts to the daemon, for the dashboard and `headgate top`.
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = yield,
 })
 
 --- Report whether this host has recently run out of source ports for connections to a peer (backend address) of the current request.
 local function lacks_source_port(address)
-    local upstream_state = peer_registry.runtimes[handover.upstream() or ""]
+    local upstream_state = peer_registry.runtimes[handover.upstream() or ""] -- handover.upstream() is the ID of the request's upstream
     local peer = upstream_state and peers_by_address(upstream_state)[address]
     -- When a connect finds no free port, no_ports_until is set to a time in the near future.
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
--- failure_tracker determines why a request has failed. If metrics are on, failure_reports records these failures in a shared dict.
+-- failure_tracker determines why a request has failed. If metrics are on, it passes each failure to failure_reports, which queues it for
+-- the daemon in a shared dict.
 local failure_reports = config.metrics and failure_report.new({
     dict = ngx.shared.headgate_failures, get = get_variable, label = handover.label, encode = cjson.encode,
     now = ngx.now, exiting = ngx.worker.exiting,
@@ -121,7 +123,8 @@ local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get_variable, handover = handover,
     req = ngx.req, ids = trace_ids, random = math.random, now = monotonic_now,
     may_have = headers.may_have, -- a fast test that is false if a request header is certainly absent
-    append = variables.append, later = core.timers.later,
+    append = variables.append, -- appends the value of an nginx variable to a buffer
+    later = core.timers.later, -- starts a timer
     clock = tracing.clock, started = request_start, age = request_age,
 })
 

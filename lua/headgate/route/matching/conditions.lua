@@ -1,6 +1,6 @@
 --- Compiles the method, header and query conditions of a Gateway API rule (model.Conditions in Go) into a function.
--- That function takes the matcher of matching.lua, which reads the current request. The matcher caches the last header that was read,
--- because neighbouring rules usually test the same header.
+-- That function takes a `matcher`, the object from matching.lua through which it reads the current request. The matcher caches the last
+-- nginx variable that was read, because neighbouring rules usually test the same header.
 local cookies = require "headgate.pdk.cookies"
 local header_variable = require("headgate.http.text").header_variable
 local span = require "headgate.ffi.span"
@@ -26,10 +26,11 @@ local function read_variable(matcher, variable)
     return matcher.cached_value
 end
 
---- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could add
--- rules for "the session begins with a", "with b", and so on. By watching which rule gets a user's requests, it would learn the session.
+--- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team that shares the hostname could
+-- steal a session. It would add rules for "the session cookie begins with a", "with b", and so on, and watch which rule gets a user's
+-- requests.
 local function read_cookies(matcher, variable)
-    if matcher.cached_variable ~= variable then
+    if matcher.cached_variable ~= variable then -- otherwise an earlier call has already cached the header without the session cookies
         local header = read_variable(matcher, variable)
         if header and header:find(cookies.SESSION, 1, true) then
             matcher.cached_value = cookies.without_sessions(tostring(header)) or false
@@ -38,9 +39,10 @@ local function read_cookies(matcher, variable)
     return matcher.cached_value
 end
 
--- Return the value of a query parameter. matcher.args parses the whole query into a table, which is cached in matcher.query.
+-- Return the value of a query parameter. matcher.args(name) parses the whole query into a table, which is cached in matcher.query.
 local function read_parameter(matcher, name)
-    -- The parser skips parameters with very long names, unless it is asked for exactly that name. So the cached table may lack them.
+    -- matcher.args(name) leaves out all parameters with very long names (span.LONG, which is 128 bytes, or more), except for `name` itself.
+    -- A table that was cached for another name may therefore lack a long `name`, so parse the query again in that case.
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
     end
@@ -81,7 +83,8 @@ local function both(a, b)
     end
 end
 
---- @tparam table rule from the daemon, with the optional fields method, headers and query
+--- Compile the conditions of a rule.
+-- @tparam table rule from the daemon, with the optional fields method, headers and query
 -- @treturn function|nil function(matcher) reports whether all conditions hold; nil if the rule has no conditions
 function _M.compile(rule)
     local all_hold = rule.method and compile_condition(read_variable, "request_method", EQUALS, rule.method)

@@ -8,7 +8,9 @@
 -- the methods of runtime.lua. A cluster has these fields:
 --
 --   name, weight, standby  as the daemon pushed them
---   ready, draining, size  the lists of its ready and of its draining peers, and their total number
+--   ready                  the list of its peers that normally get the requests
+--   draining               the list of its other peers, such as terminating pods
+--   size                   the number of peers in both lists
 --   in_use                 its weight is above 0, or it is a standby
 --   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
 --   draining_is_backup     its draining peers take over when no ready peer is available
@@ -18,7 +20,8 @@ local base = require "headgate.upstream.runtime"
 -- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers.
 --   has_backup  other peers can take over, so all peers of this list may be blocked
 --   available   a set that receives the peers that accept new requests, or false to collect none
--- It returns whether the list is in panic mode (see update_blocked below), and how many of its peers accept new requests.
+-- It returns two values: whether the list is in panic mode, and how many of its peers accept new requests. Panic mode means that most peers
+-- of a list without a backup are ejected, and that their ejections are therefore ignored.
 local update_blocked_in_list = base.update_blocked_in_list
 local DO_NOT_COLLECT = false
 
@@ -34,8 +37,8 @@ local function any_healthy(peers)
     return false
 end
 
---- Set `healthy` and `serving` for each cluster. Healthy clusters with a weight serve; if there are none, healthy standbys do;
--- and if there are none of those either, all clusters in use do.
+--- Set `healthy` and `serving` for each cluster. Normally the healthy clusters with a weight above 0 serve. If there are none, the healthy
+-- standby clusters serve. If no standby is healthy either, all clusters in use serve, although they are unhealthy.
 -- @treturn boolean whether any cluster in use is healthy
 local function choose_serving(clusters)
     local any_weighted_healthy, any_standby_healthy = false, false
@@ -61,12 +64,13 @@ local function choose_serving(clusters)
     return any_weighted_healthy or any_standby_healthy
 end
 
---- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
--- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
+--- Recompute which peers are blocked. Panic mode is decided for each cluster separately. Suppose that a cluster with 8 of the upstream's 10
+-- pods dies. Over the whole upstream, that would trigger panic mode, and the dead pods would get requests again.
 function methods:update_blocked()
     local any_cluster_healthy = choose_serving(self.clusters)
     local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
-    local available = has_concurrency_limits and {} -- false without limits, because only the limits need this set
+    -- Concurrency limits need the set of available peers. Without limits, `available` is false, and no set is collected.
+    local available = has_concurrency_limits and {}
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
         local other_clusters_take_over = any_cluster_healthy and not cluster.healthy
@@ -74,7 +78,7 @@ function methods:update_blocked()
         -- Only the peers of serving clusters add to the upstream's capacity.
         local collect_into = cluster.serving and available or DO_NOT_COLLECT
         local panic, available_count = update_blocked_in_list(cluster.ready, ready_peers_have_backup, collect_into)
-        if available_count == 0 then -- the draining peers take over
+        if available_count == 0 then -- No ready peer is available, so the draining peers take over.
             panic, available_count = update_blocked_in_list(cluster.draining, other_clusters_take_over, collect_into)
         else -- the draining peers are updated too, but do not count as available
             update_blocked_in_list(cluster.draining, other_clusters_take_over, DO_NOT_COLLECT)
@@ -87,8 +91,9 @@ function methods:update_blocked()
     self:store_availability(any_panic, total_available, available)
 end
 
---- Report whether a peer has left the upstream. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks
--- them as down. They count as having left, too.
+--- Report whether a peer has left the upstream. The balancer asks this after a failed try, because it retries more requests if their peer
+-- is gone. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks them as down. So such peers count as
+-- having left, too.
 function methods:has_left(address)
     local peer = base.peers_by_address(self)[address or ""]
     if not peer or peer.gone then -- a push has removed the peer
@@ -98,8 +103,8 @@ function methods:has_left(address)
     return peer.down and peer.blocked
 end
 
---- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
--- A try that sent nothing has put no load on any pod, so its retry does not count against the budget.
+--- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget. So this
+-- method exempts a retry from the budget if the failed try has sent nothing, because such a try has put no load on any pod.
 -- @tparam boolean|nil exempt_from_budget true if the caller already knows that this retry does not count
 function methods:retry(exempt_from_budget)
     -- nginx's variable $upstream_bytes_sent has one number per try, as in "412, 0". The pattern extracts the last number.
@@ -141,8 +146,8 @@ function _M.update(runtime, pushed)
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)
-    -- Drop the function that recognizes test requests, which select a cluster by a header. It belongs to the old settings, and
-    -- upstream/clusters.lua installs a new one if needed.
+    -- runtime.is_test() recognizes a test request, which selects a cluster by a header. The function belongs to the old settings, so drop
+    -- it. upstream/clusters.lua installs a new one if needed.
     runtime.is_test = nil
     -- Install this file's methods on the runtime. Without clusters, assigning nil restores the normal methods.
     for name, method in pairs(methods) do

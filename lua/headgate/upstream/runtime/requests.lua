@@ -1,10 +1,12 @@
 --- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
 -- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
 --
--- A request's "mark" is the value of $headgate_peer. It records which counts must be decremented when a try or the request ends:
+-- A request can be included in two counts of requests in flight. It is in the upstream's count once it has been "admitted", which means
+-- that it has passed the upstream's concurrency limit. It is in a peer's count during a "try", which is one attempt to send it to that
+-- peer. The request's "mark", the value of $headgate_peer, records which counts must be decremented when a try or the request ends:
 --   ""              none
---   "+"             the count for the upstream's concurrency limit
---   "10.0.0.1:80"   the count of that peer
+--   "+"             the upstream's count
+--   "10.0.0.1:80"   the count of the peer with that address
 --   "+10.0.0.1:80"  both
 -- When the balancer gives up on a request, it appends a suffix that ends in "-", such as "t-" after a timeout. nginx.conf chooses the
 -- status of the error response by that suffix.
@@ -19,9 +21,9 @@ local byte, gmatch, sub = string.byte, string.gmatch, string.sub
 local ceil, tonumber = math.ceil, tonumber
 
 local _M = {}
-local runtime = base.class
+local runtime = base.class -- This module adds methods to the class of the runtime state.
 local key_of, peers_by_address, eject_locally = base.key_of, base.peers_by_address, base.eject_locally
-local CLIENT_CLOSED = base.CLIENT_CLOSED
+local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499
 
 local INTERNAL_SERVER_ERROR = 500
 local BAD_GATEWAY = 502
@@ -33,36 +35,38 @@ local NO_HTTP = 9
 local PLUS, MINUS = byte("+"), byte("-")
 --- The mark of a request that was admitted and has no peer yet.
 _M.ADMITTED = "+"
---- Appended to the mark when a retry was refused. The failure is already counted.
+--- The last character of the mark when the balancer has given up, for example because a retry was refused. The failure of the
+-- last try is already counted.
 _M.REFUSED = "-"
---- Precedes REFUSED when the last try timed out. nginx.conf looks for both.
+--- Precedes REFUSED in the mark when the last try timed out, as in "t-".
 _M.TIMED_OUT = "t"
---- Precedes REFUSED when the body is too large, so that there was no try.
+--- Precedes REFUSED in the mark when the request body is too large, so that there was no try, as in "l-".
 _M.TOO_LARGE = "l"
 --- The status that nginx reports for a response that is not HTTP/1.
 _M.NO_HTTP = NO_HTTP
 
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
--- @treturn boolean false if the peer is at its limit. It is then blocked.
+-- @treturn boolean false if the peer is at its limit. The peer is then marked as full, so that it is not picked again.
 function runtime:enter(peer)
-    if not self.counts_per_peer then
+    if not self.counts_per_peer then -- nothing needs the counts of this upstream's peers
         return true
     end
     local counters = self.registry.counters
     local counter = peer.counter -- the shared counter of the peer's requests in all workers, or nil
-    -- Count first and check afterwards, so that two workers cannot both take the last place.
+    -- Count first and check afterwards, so that two workers cannot both take the last place. The fields with "own" count only the
+    -- requests of this worker.
     peer.own_in_flight = peer.own_in_flight + 1
     self.total_own_in_flight = self.total_own_in_flight + 1
-    if not counter then -- only this worker's requests are known
+    if not counter then -- Without a shared counter, compare only this worker's requests with the limit.
         if not self.peer_limit or peer.own_in_flight <= self.peer_limit then
             return true
         end
     else
-        counters:set(counter, peer.own_in_flight)
+        counters:set(counter, peer.own_in_flight) -- publishes this worker's part of the sum
         if not self.peer_limit then
             return true
         end
-        counters:fence() -- a memory barrier
+        counters:fence() -- a memory barrier, so that the other workers see our count before we read theirs
         if counters:sum(counter) <= self.peer_limit then
             return true
         end
@@ -89,20 +93,20 @@ end
 
 --- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive.
 --
--- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and
--- 32 workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the
--- worst case: all admitted requests that have no peer yet, including this one, go to the same peer.
+-- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and 32
+-- workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the worst
+-- case, in which this request and all other admitted requests that have no peer yet go to the same peer.
 function runtime:exceeds_keepalive_share()
     local share = self.keepalive_share
     if share >= self.peer_limit then -- the concurrency limit already keeps the worker within its share
         return false
     end
-    local admitted_requests = self.admission.running
+    local admitted_requests = self.admission.running -- this worker's requests that have passed the upstream's concurrency limit
     if admitted_requests <= share then
         return false
     end
     local requests_without_peer = admitted_requests - self.total_own_in_flight
-    local peers = #self.ready > 0 and self.ready or self.draining
+    local peers = #self.ready > 0 and self.ready or self.draining -- Draining peers are used only if no peer is ready.
     for _, peer in ipairs(peers) do
         if peer.own_in_flight + requests_without_peer > share then
             return true
@@ -111,8 +115,9 @@ function runtime:exceeds_keepalive_share()
     return false
 end
 
---- Count the first try of a request. nginx must know before a try whether another one may follow. So the retry budget promises a retry
--- in advance, and is charged only when the retry happens. self.budget is false until the upstream's first retry.
+--- Count the first try of a request. The retry budget limits retries to a percentage of the requests. nginx must know before a try whether
+-- another try may follow, so the budget promises a retry in advance, and is charged only when the retry happens. The budget is created at
+-- the upstream's first retry. Until then, self.budget is false, and every request is promised a retry.
 -- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
@@ -150,13 +155,14 @@ function runtime:retry(is_exempt)
 end
 
 --- @tparam string|nil address
--- @treturn boolean whether the address is no longer a peer of the upstream
+-- @treturn boolean whether the peer with this address has been removed from the upstream. This is unrelated to leave().
 function runtime:has_left(address)
     local peer = peers_by_address(self)[address or ""]
     return not peer or peer.gone == true
 end
 
---- Return the last value of an $upstream_… variable, which has one value per try. For "0.001, - : ", this is "-".
+--- Return the last value of an $upstream_… variable, which has one value per try. nginx separates the values with commas and
+-- colons. For example, the result for "0.001, 0.002 : 0.003" is "0.003", and the result for "0.001, - : " is "-".
 local function last_try_value(list)
     local last
     for element in gmatch(list or "", "[^%s,]+") do
@@ -184,7 +190,7 @@ end
 --- Report whether a try counts as a failure of the peer: either its status is configured as a failure, or there were no
 -- response headers, because the connection failed or timed out.
 local function is_failure(self, status, header_time)
-    local statuses = self.ejection.statuses
+    local statuses = self.ejection.statuses -- self.ejection has the settings that say when a peer is ejected
     if statuses and statuses[status] then
         return true
     end
@@ -193,7 +199,7 @@ local function is_failure(self, status, header_time)
 end
 
 --- Eject a peer in all workers.
--- @tparam string reason completes "endpoint … of …" in the log
+-- @tparam string reason the words for the log, such as "failed 3 times in a row"
 function runtime:eject(peer, reason)
     local registry = self.registry
     local now = registry.now()
@@ -206,21 +212,22 @@ function runtime:eject(peer, reason)
     eject_locally(self, peer, ejected_until)
 end
 
--- Add to a peer's consecutive failures in all workers, and eject it at the threshold.
+-- Add to a peer's consecutive failures in all workers, and eject it at the threshold. An ejected peer is not picked for a while.
 local function count_failure(self, peer)
     if self.ejection.off or peer.ejected_until then
         return
     end
-    self:set_watched(peer, true) -- from now on, count_success reports the peer's successes, which end the series of failures
+    self:set_watched(peer, true) -- makes count_success report the peer's next success, which ends the series of failures
     local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- Count a failure of a PAUSED peer. A peer that stops responding to probes is first PAUSED: it gets only the requests of its sticky
--- sessions, in the hope that it recovers. If it stays silent, it becomes HUNG, and loses those sessions too. If even connecting to it
--- keeps failing, there is no point in waiting, so it becomes HUNG at once.
+--- Count a failure of a PAUSED peer. If a peer does not respond to probes, the hang detector ejects it, and sets peer.silence:
+--   PAUSED  at first. The peer gets only the requests of its sticky sessions, in the hope that it recovers.
+--   HUNG    if it stays silent. The peer loses its sticky sessions too.
+-- If even connecting to a PAUSED peer keeps failing, there is no point in waiting, so this function makes it HUNG at once.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
     local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
@@ -229,12 +236,13 @@ local function count_failure_of_paused(self, peer)
     end
     local failures = registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
-        self:set_silence(peer, peer.ejected_until, ejections.HUNG)
+        self:set_silence(peer, peer.ejected_until, ejections.HUNG) -- The end of the ejection stays the same.
     end
 end
 
---- Count a failed try of a client's request. A test request, which selects a Kubernetes cluster by a header, does not count.
--- That cluster may still be half-built, and the ejections would keep traffic away for minutes after it was repaired.
+--- Count a failed try of a client's request, unless it is a test request, which uses a header to select the Kubernetes cluster that serves
+-- it. The tested cluster may still be half-built. If its peers were ejected for that, real traffic would stay away from them for minutes
+-- after the cluster was repaired.
 local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
@@ -245,8 +253,9 @@ local function count_failed_try(self, peer)
     end
 end
 
---- Split a mark into whether the request counts against the upstream's limit, and the address of the peer for which it is counted.
--- Without such a peer, the second result is "" or the balancer's suffix, and looking it up as an address finds nothing.
+--- Split a mark into two results: whether the request counts against the upstream's limit, and the address of the peer whose count
+-- includes the request. For example, "+10.0.0.1:80" gives true and "10.0.0.1:80". If no peer's count includes the request, the
+-- second result is "" or a suffix such as "t-". The callers need not check for that, because no peer has such an address.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
@@ -272,7 +281,8 @@ function runtime:mark(peer, mark)
 end
 
 --- Record a failed try when nginx asks for another peer.
--- @tparam string|nil address the peer that has failed; nil if no peer is at fault
+-- @tparam string|nil address the peer to blame for the failure; nil if no peer is at fault. The count that is decremented is always
+--   the one that the mark names.
 -- @tparam number status the try's status
 -- @tparam string header_time $upstream_header_time
 -- @tparam string mark the request's current mark
@@ -293,8 +303,9 @@ function runtime:failed(address, status, header_time, mark)
     return admitted and _M.ADMITTED or ""
 end
 
---- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow. So it is done only
--- while the peer is watched, which it is for a short time after a failure, and while the hang detector probes it.
+--- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow, so this function
+-- does nothing unless the peer is "watched". A peer is watched for a short time after a failure, and while the hang detector
+-- probes it.
 -- @tparam number header_age seconds since the response headers arrived
 local function count_success(self, peer, header_age)
     if not peer.watched then
@@ -303,7 +314,8 @@ local function count_success(self, peer, header_age)
     local registry = self.registry
     local key = key_of(self, peer)
     registry.ejections:record_success(key)
-    -- Tell the hang detector once that the peer still responds to clients.
+    -- If the hang detector is probing the peer, it has set must_report_response. Tell it once that the peer still responds to clients. The
+    -- log phase of a long download may run minutes after the headers arrived, and such old headers prove nothing.
     if peer.must_report_response and header_age < RECENT_SECONDS then
         peer.must_report_response = false
         registry.ejections:note_response(key)
@@ -328,7 +340,8 @@ end
 --- Record how the last try of a request ended.
 local function record_outcome(self, peer, status, get)
     local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
-    -- Do not blame the peer for a problem of this host. Without a response, 500 means that nginx itself lacked something, such as a socket.
+    -- header_time is nil if the peer has sent no response. Do not blame the peer if this host is at fault: either there was no source port,
+    -- or nginx has generated a 500 because it lacked something else, such as a socket.
     if not header_time then
         if status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status) then
             return
@@ -376,8 +389,8 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- The log phase skips this function for successful requests if there is nothing to do for them. That may be so from now on, for
-    -- example if this request has ended the watching of a peer. With counts per peer, there is always something to do.
+    -- To save time, the log phase calls finish() for successful requests only while there is something to record, such as the success of a
+    -- watched peer. This request may have ended that need, so recompute it. With counts_per_peer, the need never ends.
     if not self.counts_per_peer then
         self:update_log_phase_needs()
     end

@@ -54,7 +54,7 @@ function _M.new(pdk)
     -- Prepare conf when the route is built. policy_conf.policy is the name of the EdgePolicy, such as "shop/login".
     function hooks.build(conf, _, policy_conf)
         conf.policy = policy_conf.policy
-        -- conf.verified is nil unless the server's TLS certificate must be verified. It then tells nginx how to connect.
+        -- conf.verified tells nginx how to connect to a server whose TLS certificate must be verified. It is nil for other servers.
         auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
             conf.reads_email_verified = conf.reads_email_verified or name == "email_verified"
@@ -64,30 +64,34 @@ function _M.new(pdk)
     -- Ask the server. Return the claims if it allows the request. Otherwise return nil and has_failed, which is false if the client
     -- has merely not signed in yet (401), and true for any other status.
     function hooks.identify(conf, r)
-        -- The server may choose its rules by X-Forwarded-Host. Keep a client from naming another host of this gateway in that header.
+        -- The server may choose its rules by X-Forwarded-Host. pin_host keeps a client from naming another host of this gateway in that
+        -- header.
         r:pin_host()
-        -- A server whose rejections are relayed to the client (`relays`) expects a normalized path. It might allow /public/../admin
-        -- because of the prefix /public, so reject such a path without asking.
+        -- conf.server.relays is true if the server's rejections are passed on to the client as they are. Such a server assumes that the
+        -- gateway has normalized the path, so it might allow /public/../admin because of the prefix /public. A path with dot segments is
+        -- therefore rejected without asking the server.
         local result
         if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
         else
-            -- Headers with credentials have been removed from the request. with_disclosed restores the headers that this server
-            -- may see, calls auth_client.check(conf.server, r), and removes them again.
+            -- The gateway has removed credential headers, such as an API key, from the request. with_disclosed puts back the headers that
+            -- this policy's server may see, then calls auth_client.check(conf.server, r) to ask the server, and then removes them again.
             result = credentials.with_disclosed(r, conf.policy, auth_client.check, conf.server)
         end
         -- Save the result for the other hooks. It is keyed by conf, because a route can have several external methods.
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
-            local header_values = result.copied
+            local header_values = result.copied -- the values of the server's response headers, in the order of conf.claims
             return claims_of(conf, header_values)
         end
         local has_failed = result.status ~= 401
         return nil, has_failed
     end
 
-    -- Redirect the client to the sign-in page, or relay the server's rejection. has_failed comes from identify.
+    -- Respond in place of the error that hooks.refuse has proposed. A client that has merely not signed in (has_failed is false, see
+    -- identify) is redirected to the sign-in page, if there is one. Otherwise the server's rejection is relayed, if the policy asks for
+    -- that. If neither applies, this hook returns nothing, and the client gets the proposed error.
     function hooks.sign_in(conf, r, has_failed)
         if conf.server.signIn and not has_failed then
             return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL
@@ -104,11 +108,12 @@ function _M.new(pdk)
     -- Return the status and the WWW-Authenticate challenges for a rejected request.
     function hooks.refuse(conf, r)
         local result = r.external[conf]
-        -- This hook cannot set a Location header, so a redirect from the server becomes a 400.
+        -- This hook cannot set a Location header, so a redirect from the server (3xx) becomes a 400.
         return math.max(result.status, 400), result.challenges
     end
 
-    -- Copy headers from the server's response to the client's: the headers of a rejection, or else the cookies.
+    -- Copy headers from the authentication server's response to the client's response. After a relayed rejection, these are the rejection's
+    -- headers. Otherwise they are the server's Set-Cookie headers, unless the client's response is an error.
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
         if result and result.header_edits then
