@@ -159,6 +159,9 @@ func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	expectListenerPaths("/blog")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a], /.well-known: [a]}}]")
 	expectListenerPaths(challenge, "/blog")
+	// A valid policy is not served while the Secret of its access check is missing. That must not lift its delegation.
+	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a]}}]", "authenticate: [{basic: {secret: missing}}]")
+	expectListenerPaths("/blog")
 }
 
 // An older Ingress normally wins a hostname against an HTTPRoute. It must not bypass delegation in this way if the Gateway is in

@@ -118,7 +118,8 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	}
 }
 
-// hasUnknownDelegation reports whether the delegations of a referenced policy are unknown, because the policy is missing or invalid.
+// hasUnknownDelegation reports whether a referenced policy may have delegations that findDelegatingPolicies cannot see, because the policy
+// is missing or not served.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	// In a migration from another gateway product, the administrator can drop an access rule of that product without replacing it. Such a
 	// "waiver" is a reference that names no policy. So it is not a missing policy, and has no delegations.
@@ -129,8 +130,11 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	if policy == nil {
 		return true
 	}
-	// An invalid policy counts as unknown only if no last good version is served in its place.
-	return policy.status.Served == nil && policy.newest.Invalid
+	if policy.status.Served != nil { // This may be the last good version of a policy that is now invalid.
+		return false
+	}
+	// A valid policy is not served while one of its access checks lacks something, such as a Secret. Its delegations are not enforced then.
+	return policy.newest.Invalid || len(policy.newest.Delegate) > 0
 }
 
 // disableMatch disables a match that covers a path that is not delegated to the namespace. It records a problem with advice. path is an
