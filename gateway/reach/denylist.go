@@ -163,9 +163,9 @@ func (l *DenyList) whyNormalizedRefused(a netip.Addr) Reason {
 	return Allowed
 }
 
-// whyNodeRefused checks a node's address, for use as a next hop or with a NodePort. It differs from WhyAddressRefused in two ways: a
+// WhyNodeRefused checks a node's address, for use as a next hop or with a NodePort. It differs from WhyAddressRefused in two ways: a
 // loopback address is always refused, and the address of an API server is allowed, because the API server usually runs on a node.
-func (l *DenyList) whyNodeRefused(a netip.Addr) Reason {
+func (l *DenyList) WhyNodeRefused(a netip.Addr) Reason {
 	if a.IsLoopback() {
 		return Loopback
 	}

@@ -112,7 +112,7 @@ func (p *Planner) isHarmful(r Route) bool {
 	if needsTunnel && !options.VXLAN {
 		return true
 	}
-	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.whyNodeRefused(r.Via) != Allowed { // the destination or the next hop is denied
+	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.WhyNodeRefused(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
 	// A route to a node of an additional cluster must not divert the traffic to a server that the home cluster uses. The home cluster is the

@@ -165,7 +165,7 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	var usable []netip.Addr
 	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
-		denial := p.input.Deny.whyNodeRefused(a) // Allowed, or the reason for the refusal; Own means an address of this host
+		denial := p.input.Deny.WhyNodeRefused(a) // Allowed, or the reason for the refusal; Own means an address of this host
 		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return

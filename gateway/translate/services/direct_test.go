@@ -189,3 +189,14 @@ func TestDirectReturnIsRefused(t *testing.T) {
 		c.expectPrinted(len(c.build().DirectReturn.Ports), "0")
 	}
 }
+
+// A node may run an API server, but that must not exempt it from upstreams.deny.
+func TestDirectReturnSkipsADeniedNodeWithAnAPIServer(t *testing.T) {
+	c := newDirectLAN(t)
+	c.options.APIServers = addresses("10.0.0.1")
+	c.options.Deny = []netip.Prefix{netip.MustParsePrefix("10.0.0.1/32")}
+	c.restart()
+	c.applyLoadBalancer("x", "", localPolicy)
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}")
+	c.expect("x .1:25", "node n1 has no IPv4 address that packets may be sent to")
+}

@@ -485,9 +485,7 @@ func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (addr
 		probed = state.Addresses[:]
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
-		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
-		denial := st.DeniedAddresses.WhyAddressRefused(a)
-		permitted := denial == reach.Allowed || denial == reach.APIServer
+		permitted := st.DeniedAddresses.WhyNodeRefused(a) == reach.Allowed // the deny-list for backends also applies to nodes
 		sameFamily := a.Is4() == endpoint.Address.Addr().Is4()
 		if permitted && sameFamily && forward.Routable(a) {
 			return a, ""
