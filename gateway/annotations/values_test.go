@@ -322,8 +322,8 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		hint   string // a text that each fault's message must contain
 	}{
 		"busy size with default buffers": {in: set{"proxy-busy-buffers-size": "12k"}},
-		// nginx requires one buffer to stay free, so the busy size is limited to the total size of the other buffers.
-		// With the default of four buffers of 32k, that is 96k.
+		// nginx requires one buffer to stay free, so the busy size is limited to the total size of the other buffers. With the default of four
+		// buffers of 32k, that is 96k. The message also suggests one buffer as the minimum, but a smaller value causes no fault.
 		"busy size too large": {
 			set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid},
 			"from 32k to 96k",

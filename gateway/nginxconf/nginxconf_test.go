@@ -342,7 +342,8 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 	}
 }
 
-// nginx.conf must run Lua in the log phase, at the end of each request, only if the model or the running configuration needs it.
+// nginx.conf must run Lua in the log phase, at the end of each request, only if the model or the running configuration needs it. An
+// upstream with the default settings needs it, in order to eject failing endpoints.
 func TestLogPhase(t *testing.T) {
 	m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}
 	for name, c := range map[string]struct {
@@ -562,7 +563,8 @@ func FuzzLayoutPath(f *testing.F) {
 	})
 }
 
-// Features that the installed nginx lacks must appear neither in the file nor in the names of the listeners.
+// Features that the installed nginx lacks must appear neither in the file nor in Config.Listeners, which describes each listener by a name
+// such as "https 0.0.0.0:443 http2".
 func TestListenersOfOlderProxies(t *testing.T) {
 	m := &model.Model{Settings: testSettings(), Listeners: append(http3Listeners("0.0.0.0:443"), model.Listener{
 		Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP, HTTP2: true,
@@ -596,7 +598,8 @@ func TestListenersOfOlderProxies(t *testing.T) {
 	}
 }
 
-// A profile with Steps runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
+// A profile whose field Steps is set runs Lua filters, which may hash passwords in a thread pool. So nginx.conf must declare that pool for
+// such a profile, unless nginx was built without threads.
 func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{threads: true, steps: true}, {threads: true}, {steps: true}} {
 		l := testLayout()

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// These tests simulate two clusters. Blue is the "home" cluster, which defines the routes. Its nodes n1 to n3 are 10.50.0.11 to .13,
-// and node i has the pod 10.244.i.2. Green's nodes are 10.50.0.21 to .23.
+// These tests simulate two clusters. Blue is the "home" cluster, which has the Ingresses and Gateways. Its nodes n1 to n3 are 10.50.0.11 to
+// .13, and node i has the pod 10.244.i.2. Green's nodes are 10.50.0.21 to .23. "Route" in this file always means an IP route to pods.
 //
 // They use these parts of the simulation (world_test.go):
 //   - A backend is a Service port, and its peers are the addresses that get its requests. w.web is the home cluster's backend,
@@ -56,7 +56,8 @@ func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.
 	return w, green
 }
 
-// addCompanion gives green's backend a companion: a NodePort Service that headgate creates for unreachable pods.
+// addCompanion gives green's backend a companion, and returns the changed backend. A companion is a NodePort Service that headgate creates
+// if it cannot reach the pods directly.
 func (w *world) addCompanion() *reach.Backend {
 	green := new(*w.others[0]) // a copy, because the planner retains its input
 	green.UsesCompanion = true
@@ -77,10 +78,10 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 	}
 }
 
-// makeGreenTheHome turns w.web into green's backend, and w.others[0] into blue's.
+// makeGreenTheHome swaps the roles of the two clusters. Afterwards, w.web is green's backend, and w.others[0] is blue's.
 func (w *world) makeGreenTheHome() {
-	// renamed moves a backend to the cluster with this qualifier. The qualifier is the cluster's name, or "" for the home cluster. It is also
-	// the prefix of the node names, as in "green/n1".
+	// Backends and nodes carry the name of their cluster, as in "green/n1", except in the home cluster. So a change of the home renames them.
+	// renamed returns a copy of the backend with the new qualifier, which is the cluster's name, or "" for the home cluster.
 	renamed := func(b reach.Backend, qualifier string) reach.Backend {
 		b.Cluster = qualifier
 		b.Endpoints = slices.Clone(b.Endpoints)
@@ -151,6 +152,8 @@ func TestSpareNodesAreOfTheSameCluster(t *testing.T) {
 	w.expectPeersOf(green, "22:31000 23:31000")
 }
 
+// Both clusters use the pod network 10.244.0.0/16. Blue has the routes, and green is reached through its NodePorts. That must stay so when
+// green becomes the home cluster.
 func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w, _ := withGreen(t, 244, snapshot.Share{Weight: 100})
 	w.addCompanion()
@@ -159,14 +162,15 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w.makeGreenTheHome()
 	for range 4 {
 		w.step()
-		w.expectNow(allRoutes, greenNodePorts)
+		w.expectNow(allRoutes, greenNodePorts) // the routes still lead to blue's nodes, and w.web is green's backend by now
 		w.expectPeersOf(w.others[0], allPods)
 		if !maps.EqualFunc(probes, w.plan.ProbeTargets, slices.Equal) {
 			t.Fatalf("the probes changed from %v to %v", probes, w.plan.ProbeTargets)
 		}
 	}
 
-	// Once blue is removed, green's pods are used, but not before the routes lead to them.
+	// Remove blue. Green's pods must be used only once the routes lead to green's nodes. They have the same addresses as blue's pods, so
+	// allPods describes them too.
 	w.cluster.Clusters = nil
 	w.others = nil
 	w.replan()
@@ -174,8 +178,8 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w.expect("1.0/24>21 2.0/24>22 3.0/24>23", allPods)
 }
 
-// If most nodes die at once, the planner suspects its own host and keeps using those nodes (it "freezes"). The planner must not freeze if
-// green can take over, which green can if it has a weight or is a standby.
+// If most nodes die at once, the planner suspects its own host and keeps using those nodes (it "freezes"). But if green has a weight or is
+// a standby, green can take over the traffic. The planner must then not freeze, and must report blue's endpoints as down.
 func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 	for share, wantFrozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {

@@ -106,13 +106,15 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 		w.wait(time.Hour)
 	}
 	w.LastPlanIsApplied = true
-	w.wait(time.Hour) // the planner runs at the end of this hour, so the drain time of one minute starts only then
+	// w.wait first advances the clock, and only then runs the planner. So the drain time of one minute starts at the end of this hour.
+	w.wait(time.Hour)
 	w.wait(59 * time.Second)
 	w.expect(allRoutes, "1.2 2.2")
 	w.wait(time.Second)
 	w.expect(twoRoutes, "1.2 2.2")
 }
 
+// A new planner must keep the installed routes and the peers, even if it starts while the VIP process is down or no Nodes are known.
 func TestARestartChangesNothing(t *testing.T) {
 	for name, change := range map[string]func(*world){
 		"plain":                   func(*world) {},
@@ -242,7 +244,7 @@ func TestABlockedPodNetwork(t *testing.T) {
 	}
 	w.web.NodePort = 30000
 	w.addPod("n3", ip("10.244.3.3"))
-	w.expect(allRoutes, allNodePorts+"*2") // n3, the last in the list, now has two pods
+	w.expect(allRoutes, allNodePorts+"*2") // the weight 2 applies to the last entry, n3, which has two pods
 	w.expectWay("n1", reach.WayNodePort, "NetworkPolicy")
 	w.web.Mode = model.ReachPod // forbids the fallback to NodePorts
 	w.expect(allRoutes, allPods+" 3.3")
@@ -252,8 +254,8 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.expect(allRoutes, "1.2 12:30000 3.2 3.3")
 }
 
-// Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks all of them up to .7. The planner tries three more pods in each probe
-// interval, and must go on until it reaches .8 or .9.
+// Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks the six up to .7. A probe tries only three pods at a time. It must move on
+// to other pods in each probe interval, until it reaches .8 or .9.
 func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	w := newWorld(t)
 	for i := 3; i <= 9; i++ {
@@ -266,22 +268,24 @@ func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	w.expectWay("n1", reach.WayRoute, "pods answer")
 }
 
+// In the mode ReachNodePort, the planner prefers the NodePorts of the nodes that have a pod of the Service.
 func TestNodePorts(t *testing.T) {
 	w := newWorld(t)
 	w.Options.Mode = model.ReachNodePort
 	w.web.Mode = model.ReachNodePort
 	w.web.NodePort = 30000
 	w.expect("", allNodePorts)
-	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true }) // n1 is excluded from load balancers, so it is the last resort
+	// Exclude n1 from load balancers, which makes its NodePort a second choice. n3 loses its pod, so only n2 is used.
+	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true })
 	w.removePods("n3")
 	w.expect("", "12:30000")
 	w.removePods("n2")
-	w.expect("", "11:30000")
+	w.expect("", "11:30000") // the only remaining pod is on n1
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
 	w.expect("", "12:30000 13:30000")  // other nodes forward to the pod on n1
 	w.web.HasLocalTrafficPolicy = true // with externalTrafficPolicy: Local, other nodes do not forward
-	w.expect("", "11:30000")
-	w.web.NodePort = 0 // without a NodePort, the planner has to use the pod itself
+	w.expect("", "11:30000")           // blocked, but the only choice
+	w.web.NodePort = 0                 // without a NodePort, the planner has to use the pod itself
 	w.expect("1.0/24>11", "1.2")
 }
 
@@ -468,7 +472,8 @@ func TestDangerousEndpointAndNodeAddressesGetNoRoute(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1")) // the host's name server, and a public address
 	w.expect(allRoutes, allPods)
-	// n3 claims the host's own address, a loopback address or a link-local address. It gets neither a route nor NodePort traffic.
+	// n3 claims the host's own address, a loopback address or a link-local address. It gets neither a route nor NodePort traffic. Its pod has
+	// a harmless address, and stays a peer as long as pods are used directly.
 	for _, forbiddenIP := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
 		w = newWorld(t)
 		w.cluster.Nodes[2].InternalIPs = []netip.Addr{forbiddenIP}

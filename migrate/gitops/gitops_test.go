@@ -67,7 +67,7 @@ const (
 )
 
 // Two routes have the same name. Each patch in the loop must remove the field "guard" only from the route in the namespace "test". The
-// internal marker "headgate-source" must not leak into the output.
+// build marks each object with a temporary annotation, "headgate-source", which must not leak into the output.
 func TestAPatchReachesOnlyItsTarget(t *testing.T) {
 	const site = `
 -- site.yaml --
@@ -149,13 +149,15 @@ func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 	}
 }
 
-// The unclosed "patches: [" makes the overlay invalid YAML. Its reference to the base must still be recognized, in each of three notations.
+// The unclosed "patches: [" makes the overlay in prod/ invalid YAML. Its reference to the base must still be recognized, in each of three
+// notations, so that the base's route counts as unreliable.
 func TestTheBaseOfAnOverlayWithInvalidYAMLFailsClosed(t *testing.T) {
 	const base = "-- base/route.yaml --\n" + route + "-- base/kustomization.yaml --\nresources: [route.yaml]\n"
 	for _, resources := range []string{"[../base]", "\n- ../base/", "['../base/route.yaml']"} {
 		expectOutput(t, base+"-- prod/kustomization.yaml --\nresources: "+resources+"\npatches: [",
 			"notServed: prod/kustomization.yaml: it cannot be built", "unreliable IngressRoute default/web")
 	}
+	// If the overlay names the base's folder, the output must not also have a reliable copy of the route.
 	expectOutput(t, base+"-- prod/kustomization.yaml --\nresources: [../base]\npatches: [", "!object IngressRoute")
 }
 
@@ -167,7 +169,8 @@ func TestTheChildrenOfAFailedBuildFailClosed(t *testing.T) {
 		"unreliable IngressRoute", "!object IngressRoute")
 }
 
-// Each field refers to a file on a test server. The build must neither fetch it, nor print the password in its URL.
+// Each field refers to a file on a test server. The build must neither fetch it, nor print the password in its URL. It must report the
+// skipped file, and a mere note ("alike") is not enough.
 func TestNothingIsDownloaded(t *testing.T) {
 	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))

@@ -317,8 +317,8 @@ data:
   main-snippet: env TOKEN=hunter2;
   proxy-set-headers: edge/headers
 `
-	// Add one Ingress for each of the seven entries. "P/" is replaced with the annotation prefix of ingress-nginx. The loop puts "P/" before
-	// the first annotation of an entry.
+	// Add one Ingress for each of the seven entries. "P/" stands for the annotation prefix of ingress-nginx. The loop adds it to the first
+	// annotation of each entry, so only a second annotation spells it out.
 	for i, annotations := range []string{
 		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`,
 		`auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
@@ -367,7 +367,8 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	}
 }
 
-// A dual-stack load balancer can be open for IPv4, and restrict IPv6.
+// The migration turns the allowed source ranges of the controller's Service into their complement, the blocked networks in block.cidrs. A
+// dual-stack load balancer can be open for IPv4, and restrict IPv6. For example, if it allows only 8000::/1, then ::/1 must be blocked.
 func TestSourceRangesAreKeptIfOnlyIPv4IsOpen(t *testing.T) {
 	for ranges, wantBlocked := range map[string]string{
 		`[0.0.0.0/0]`:             "[]",

@@ -131,8 +131,9 @@ func testDaemonState() DaemonState {
 	}
 }
 
-// routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far.
-// In the report, Name is the requested hostname, and Host is the configured host that matched it: "" for the catch-all host, nil for none.
+// routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far. The
+// report has two hostnames, which are equal here. Name is the one that the client requested. Host is the configured host that matched it;
+// it is "" for the catch-all host, and nil if none matched.
 func routerResult(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }

@@ -103,8 +103,8 @@ func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	link := openLink(t, l.local)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.resolveVIP()
-	// Move the VIP from the rival to the local host.
 	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
+	// Move the VIP from the rival to the local host. The client must keep its old cache entry until the move is announced.
 	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
 	if !l.clientResolvesTo(l.rival) {
@@ -259,7 +259,7 @@ func TestConflicts(t *testing.T) {
 		announce(t, rivalLink)
 	}
 	l.awaitDelivery(link, rivalLink)
-	for range 2 { // one conflict for each watched address
+	for range 2 { // the channel keeps only the latest conflict for each watched address
 		c := awaitConflict(t, link)
 		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)

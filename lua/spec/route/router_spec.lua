@@ -36,10 +36,12 @@ end
 
 -- Build a host with routes that are numbered from 1 to paths.n. The other fields of `paths` say which path leads to which route:
 --   exact, prefix  map paths to route numbers; the prefix "" stands for "/"
---   regex          lists { pattern, route number, length of the pattern's literal prefix }. The literal prefix is the plain text
---                  at the start of a pattern, such as "/api/v" in "/api/v[0-9]".
---   elder          a second set of exact and prefix paths, which the tests call "older paths". An older exact path always wins
---                  over the regexes. An older prefix wins too, unless the request also matches a regex with a longer literal prefix.
+--   regex          lists { pattern, route number, length of the pattern's literal prefix }. The literal prefix is the plain text at the
+--                  start of a pattern, such as "/api/v" in "/api/v[0-9]". Its length is optional, and lets the router skip regexes.
+--   elder          the paths over which a more specific regex may win. The tests call them "older paths". For example, the regex
+--                  "/api/v[12]" takes /api/v1 from the older prefix "/api", because its literal prefix is longer. The table has its own
+--                  `exact`, `prefix` and `lengths`. An exact path in it always wins over the regexes. Its list `under` has the literal
+--                  prefix of each regex as text, in the order of `regex`.
 -- For example, host({ n = 2, exact = { ["/a"] = 1 }, prefix = { [""] = 2 } }) sends /a to route 1, and all other paths to route 2.
 local function host(paths)
     local routes = {}
@@ -198,7 +200,7 @@ describe("router", function()
         for path, id in pairs(cases) do
             assert.equal(id, test_router:match(test_host, path).id, path)
         end
-        -- If no regex can win over the older path, the router must not run any. A regex that fails to run would fail the request.
+        -- If no regex can win over the older path, the router must not run any, because an error in a regex would fail the request.
         ran = {}
         test_router:match(test_host, "/x")
         assert.same({}, ran)
@@ -240,8 +242,8 @@ describe("router", function()
             end,
         })
         local test_host = host({ n = #regexes, regex = regexes })
-        -- The router runs the candidates in order until one matches. For example, "/shop.1/abc/" takes three runs: the patterns of
-        -- the routes 1, 3002 and 3003.
+        -- A regex is a candidate if the path begins with its literal prefix. The router runs the candidates in order until one matches.
+        -- For example, "/shop.1/abc/" takes three runs: the patterns of the routes 1, 3002 and 3003.
         for _, case in ipairs({
             { path = "/sHop.1/abc/x", route = 1, runs = 1 },
             { path = "/shop.1/abc/", route = 3003, runs = 3 },
@@ -372,7 +374,7 @@ describe("router", function()
         assert.equal(a.paths, b.paths)
         assert.equal("x", test_router:match(a, "/a/b").backend)
         assert.equal("y", test_router:match(b, "/a/b").backend)
-        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label) -- b keeps its own metrics label, with the host and object name "b"
+        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label) -- b keeps its own metrics label: the host b, and the object "/b"
         -- Each of these hosts differs from host a in its paths, or in the routes that they lead to.
         local others = {
             { name = "c", prefix = paths() }, -- both paths lead to one route
@@ -380,7 +382,8 @@ describe("router", function()
             { name = "c", exact = paths(), second = { "x" } },
             { name = "c", prefix = { [""] = 1 }, exact = { ["/a"] = 2 }, second = { "x" } },
             { name = "c", prefix = paths(), second = { "x" }, regex = { { "^/", 1 } } },
-            -- To share path tables, the router finds them by a text that lists their paths. These paths imitate a part of such a text.
+            -- The router looks up a shared table by a key that lists all its paths, with entries such as "P2:2:/a". A path that looks like
+            -- such an entry must not make two different tables get the same key.
             { name = "c", prefix = { [""] = 1, ["/a"] = 2, ["P2:2:/a"] = 1 }, second = { "x" } },
             { name = "c", prefix = { ["P2:2:/a"] = 1 }, second = { "x" } },
         }

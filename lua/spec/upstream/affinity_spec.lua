@@ -12,8 +12,8 @@ end
 
 --- Create a fake gateway with one upstream, whose affinity settings are `config`. The session cookie is named "s".
 -- Tests can change these fields of the gateway:
---   now     the clock, in seconds
---   jumped  how far the wall clock has jumped away from `now`
+--   now     the monotonic clock, in seconds
+--   jumped  the offset of the wall clock from `now`; only the shared dict uses the wall clock, to expire its entries
 --   var     the nginx variables
 --   known   the peers by address. Setting `blocked` on a peer makes it unavailable, as an ejection does.
 --   values  the contents of the shared dict
@@ -164,16 +164,16 @@ local function assert_nobody_moves(gateway, clients)
     return count
 end
 
---- Check the cookie option changeOnFailure: a session moves when its peer fails, and stays with the new peer afterwards. Returns the
--- gateway.
+--- Check the cookie option changeOnFailure: a session moves when its peer fails, and stays with the new peer afterwards.
+-- `cookie` has further cookie settings. Returns the gateway, which has three peers.
 local function assert_rebinds_on_failure(cookie)
     cookie.name = "s"
     cookie.changeOnFailure = true
     local gateway, clients = gateway_with_sessions({ cookie = cookie }, 3, 90)
     request_from_each(gateway, clients, { ["10.0.0.2:80"] = true }) -- this peer fails
-    assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"])
-    -- Sessions leave an ejected peer for good. They return to a peer that was blocked only because it was at its concurrency limit
-    -- (`full`).
+    assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"]) -- the peer works again, but no session returns to it
+    -- Block another peer for one round of requests, in two ways. A `full` peer is only at its concurrency limit. That is no failure, so its
+    -- sessions return afterwards. A blocked peer that is not full counts as ejected, so its sessions leave for good.
     local peer = gateway.known["10.0.0.1:80"]
     for _, full in ipairs({ true, false }) do
         peer.blocked = true
@@ -389,8 +389,9 @@ describe("affinity persistent", function()
     end)
 end)
 
--- A binding is the entry in the shared dict that ties a client IP to its peer. The timeout tests bind all clients to two peers, and then
--- add four more. The new peer 10.0.0.6 gets requests only after the bindings have expired.
+-- A binding is the entry in the shared dict that ties a client IP to its peer. A client without a binding gets a peer by the hash of its
+-- IP. The timeout tests bind all clients to two peers, and then add four more. So a request to the new peer 10.0.0.6 shows that a binding
+-- has expired.
 describe("affinity by address", function()
     it("ends when the client was idle for the timeout, and not before", function()
         local gateway, clients = gateway_with_sessions(MODES.address, 2, 60)
@@ -399,16 +400,17 @@ describe("affinity by address", function()
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
         end
-        -- The binding is rewritten at most every 600 / 16 seconds. A request after only 30 seconds does not rewrite it, but the client must
-        -- still keep its peer for the full timeout after that request.
+        -- To save writes, a request renews its binding only if the last write was at least 600 / 16 = 37.5 seconds ago. So the next
+        -- request, after 30 seconds, renews nothing. The client must still keep its peer for the full timeout after that request.
         gateway.now = gateway.now + 30
         request_from_each(gateway, clients)
         gateway.now = gateway.now + 599
         assert_nobody_moves(gateway, clients)
-        gateway.now = gateway.now + 600 + 38 -- the timeout, plus that interval between rewrites
+        gateway.now = gateway.now + 600 + 38 -- a binding lasts for the timeout plus those 37.5 seconds
         assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
     end)
 
+    -- The shared dict expires its entries by the wall clock. A binding must still last for its timeout, and no longer.
     for _, jump in ipairs({ -7 * 86400, -3600, 3600, 80000 }) do
         it("keeps its timeout when the wall clock jumps by " .. jump, function()
             local gateway, clients = gateway_with_sessions(MODES.address, 2, 60)

@@ -84,16 +84,17 @@ describe("every algorithm", function()
             assert.equal("a a a", picks(one, 3, { key = "x" }))
 
             --- Count the Lua instructions that the algorithm needs with n peers. Return four costs:
-            --   built, renewed: the first build of the balancer and a rebuild, each divided by n
-            --   picked: one pick
-            --   searched: one pick that finds all peers blocked, divided by n
+            --   built     the first build of the balancer, divided by n
+            --   renewed   a second build, which takes over from the first one, divided by n
+            --   picked    one pick
+            --   searched  one pick that finds all peers blocked, divided by n
             local function measure_costs(n)
                 local many = crowd.pods(n)
                 local balancer
                 local function renew()
                     balancer = algorithm.new(many, balancer, options)
                 end
-                local built = work.count(renew) / n
+                local built = work.count(renew) / n -- `balancer` is still nil, so this build has no previous instance
                 local renewed = work.count(renew) / n
                 local picked = work.count(function()
                     for i = 1, 50 do
@@ -289,7 +290,7 @@ describe("ewma", function()
         assert.is_true(math.abs(at_once - (1 - math.exp(-1))) < 1e-9)
         clock = clock + 10
         assert.is_true(math.abs(balancer:average(list[1]) - at_once * math.exp(-1)) < 1e-9)
-        clock = clock - 100 -- a clock that goes back does no harm
+        clock = clock - 100 -- to a time before the response, so the average must neither decay nor grow
         assert.equal(at_once, balancer:average(list[1]))
     end)
 
@@ -303,7 +304,7 @@ describe("ewma", function()
         end
         assert.is_true(balancer:average(list[2]) > balancer:average(list[1]))
         assert.same({ good = 50 }, counts(balancer, 50))
-        -- However long the peer fails, its average stays bounded.
+        -- A failure counts as twice the slowest recent success, here about 6 s. So the average stays bounded, however long the peer fails.
         for _ = 1, 10000 do
             clock = clock + 1
             balancer:observe(list[1], 3)
@@ -323,7 +324,7 @@ describe("ewma", function()
         assert.is_true(math.abs(updated:average({ address = "a" }) - 0.1) < 1e-6)
         assert.is_true(math.abs(updated:average({ address = "b" }) - 0.3) < 1e-6)
         assert.is_true(math.abs(updated:average({ address = "d" }) - 0.2) < 1e-6) -- the mean of a and b, without the removed c
-        assert.equal(0, updated:average({ address = "c" }))
+        assert.equal(0, updated:average({ address = "c" })) -- 0 is the result for an unknown peer
         updated:observe({ address = "c" }, 1) -- a response from a removed peer is ignored
         assert.equal(0, updated:average({ address = "c" }))
     end)

@@ -1,11 +1,13 @@
 -- Tests how the balancer picks peers (endpoints) and decides on retries, against a fake nginx.
 --
 -- nginx calls the balancer before each try of a request. The balancer picks a peer, and must also say in advance whether another try
--- may follow. The tests call that granting or promising a try.
+-- may follow. The tests call that granting or promising a try. Each run_phase() simulates one such call, and its argument describes the
+-- earlier tries of the request. So two calls need not belong to the same request. But they share the upstream's state, such as its place in
+-- the round robin and its retry budget.
 --
--- Most retries are charged to the upstream's retry budget. In an upstream's settings, budget = { percent, min } allows retries for that
--- percentage of the requests, and `min` retries per second in any case. A peer is "blocked" while it is ejected after failures, or
--- while it is at its concurrency limit.
+-- Most retries are charged to that budget. In an upstream's settings, budget = { percent, min } allows retries for that percentage of the
+-- requests, and `min` retries per second in any case. A peer is "blocked" while it is ejected after failures, or while it is at its
+-- concurrency limit. A try is "dropped" if it has used a keepalive connection that the peer had already closed.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
@@ -46,10 +48,9 @@ describe("balancer", function()
     --   mark      $headgate_peer. It starts with "+" if the request was admitted under a concurrency limit, and continues with the
     --             address of the current peer. When the balancer gives up, it appends "-", or "t-" after a timeout.
     --   ctx       ngx.ctx; pass the same table for all tries of one request
-    --   kept      whether the last try reused a keepalive connection
-    --   no_spare  Some nginx builds grant an extra ("spare") try by themselves when the peer has closed a keepalive connection.
-    --             true simulates a build that does not.
-    --   refused   true makes set_current_peer() fail
+    --   kept      whether the last try reused a keepalive connection; nil simulates an nginx build that does not reveal this
+    --   no_spare  Some nginx builds grant an extra ("spare") try by themselves after a dropped try. true simulates a build that does not.
+    --   refused   true makes nginx reject the picked peer in set_current_peer()
     -- Return what the balancer has done: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
     local function run_phase(upstream, request)
         local calls = {}
@@ -179,6 +180,7 @@ describe("balancer", function()
     end)
 
     it("tries a peer again when nginx asks once more though all were tried", function()
+        -- The balancer grants no second try for a single peer, but nginx may make its spare try.
         local one_peer = build({ peers = { "a:1" } }, "u")
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, { failed = "failed", addr = "a:1 : " })))
     end)
@@ -192,7 +194,7 @@ describe("balancer", function()
         assert.same({ nil, 0, BUSY }, outcome(gave_up))
         assert.equal("-", gave_up.var.headgate_peer)
         assert.equal(1, two_peers.runtime.counts.retries)
-        assert.equal(1, two_peers.runtime.counts.refused)
+        assert.equal(1, two_peers.runtime.counts.refused) -- counts the retries that the budget has refused
         -- Until the next second refills the budget, a new request is promised no retry.
         assert.same({ "a:1", 0 }, outcome(run_phase(two_peers, {})))
         proxy.clock.at = proxy.clock.at + 1
@@ -226,7 +228,7 @@ describe("balancer", function()
     end)
 
     it("uses the short connect timeout only if another try can follow", function()
-        -- reconnectMs is a short connect timeout. After it, the balancer opens a new connection, up to eight times.
+        -- reconnectMs is a short connect timeout. When it expires, the balancer tries again with a new connection, up to eight times.
         local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
         local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
@@ -251,8 +253,8 @@ describe("balancer", function()
             call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. A tenth try is granted as a precaution, but is made
-        -- only if the peer has been removed in the meantime.
+        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. The balancer grants a tenth try, but then gives up
+        -- instead of making it. It makes that try only if a:1 has been removed in the meantime.
         call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
         assert.equal(BUSY, after_connect_timeouts(9).exit)
@@ -274,6 +276,7 @@ describe("balancer", function()
     end)
 
     it("does not charge the budget for a retry after a peer was removed", function()
+        -- This exemption applies only to an upstream with a short connect timeout, so the test sets reconnectMs.
         local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
         -- Let 50 requests fail at an address, and count how many are retried. The budget pays for only a few.
         local function retried(address)
@@ -293,9 +296,10 @@ describe("balancer", function()
         for _ = 1, 50 do
             run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "80" })
         end
-        -- Those 50 failures have used up the budget, so a new request is promised no retry. But the retry after a refused connection
-        -- (nothing sent) is free. It does not use up the request's promised retry, so one more try is granted.
+        -- Those 50 failures have used up the budget, so a new request is promised no retry.
         assert.is_nil(run_phase(three_peers, {}).more)
+        -- Now take an older request, which was promised a retry while there was budget. Its connection is refused, so it has sent nothing.
+        -- The retry after that is free, and leaves the promise unused. So the balancer grants one more try.
         assert.equal(1, run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
     end)
 
@@ -328,39 +332,40 @@ describe("balancer", function()
         call = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "a:1" })
         assert.equal("b:1", call.var.headgate_peer)
         assert.same({ 0, 1 }, { peers.load(a), peers.load(b) })
-        -- A request that was admitted under a concurrency limit keeps its "+".
+        -- A second request was admitted under a concurrency limit, and must keep its "+".
         call = run_phase(two_peers, { mark = "+" })
         assert.equal("+a:1", call.var.headgate_peer)
-        -- If nginx rejects the peer, the request must not stay counted.
+        -- nginx rejects the peer of a third request, so that request must not stay counted.
         call = run_phase(two_peers, { refused = true })
         assert.is_true(call.logged)
         assert.equal("", call.var.headgate_peer)
-        assert.same({ 1, 1 }, { peers.load(a), peers.load(b) }) -- only the first two requests are in flight
+        assert.same({ 1, 1 }, { peers.load(a), peers.load(b) }) -- the second request is at a, and the first at b
     end)
 
     it("grants the extra try for a dropped connection if nginx does not", function()
         local one_peer = build({ peers = { "a:1" } }, "one")
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {})))
         assert.same({ "a:1", 1 }, outcome(run_phase(one_peer, { no_spare = true })))
-        -- Run the phase after a failed try at a:1, with an nginx that grants no extra try.
+        -- Run the phase after a failed try at a:1, with an nginx that grants no spare try.
         local function retry(request)
             request.failed = request.failed or "failed"
             request.addr = request.addr or "a:1 : "
             request.no_spare = true
             return outcome(run_phase(one_peer, request))
         end
-        -- The try had a connection, and got no response. That looks like a closed keepalive connection, so the try is repeated.
+        -- The try had a connection, and got no response. `kept` is nil, so the balancer guesses that the try was dropped, and repeats it.
         local ctx = {}
         assert.same({ "a:1", 1 }, retry({ ctx = ctx, sent = "120 : " }))
-        -- The new connection fails too, so the balancer gives up.
+        -- The repeated try fails in the same way. The balancer makes that guess only once per request, so it gives up.
         assert.same({ nil, 0, BUSY }, retry({
             ctx = ctx,
             addr = "a:1, a:1 : ", sent = "120, 120 : ", connect_time = "0.000, 0.000 : ",
             header_time = "-, - : ", statuses = "502, 502 : ",
         }))
-        -- A failure to connect must not use the extra try.
+        -- A try that could not connect was not dropped, so it is not repeated.
         assert.same({ nil, 0, BUSY }, retry({ sent = "0 : ", connect_time = "- : " }))
-        -- If the status asks for a retry, nginx has already discarded the response, so the retry must go ahead.
+        -- The peer has responded with 503, a status that asks for a retry. nginx has already discarded that response, so the balancer makes
+        -- the retry, although it had granted the try only in case of a drop.
         assert.same({ "a:1", 0 }, retry({
             failed = "next", status = 503, sent = "120 : ", header_time = "0.001 : ",
         }))
@@ -372,8 +377,9 @@ describe("balancer", function()
             no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        assert.same({ "a:1", 1 }, outcome(again)) -- the policy allows only one try, so that try is repeated on the same peer
-        -- A timeout is not a closed connection, so it uses up the only try, and ends the request.
+        -- The try looks dropped, so it does not use up the policy's only try. But a policy with one try forbids a change of the peer.
+        assert.same({ "a:1", 1 }, outcome(again))
+        -- A try that timed out was not dropped. So it uses up the only try, and ends the request.
         again = run_phase(two_peers, {
             no_spare = true, failed = "failed", status = 504, addr = "a:1 : ",
             policy = "1,1,1,1,1000", sent = "120 : ",
@@ -394,7 +400,7 @@ describe("balancer", function()
                 return outcome(run_phase(one_peer, request))
             end
             one_peer.runtime.retry = function() return false end -- the budget is used up
-            for n = 1, 32 do -- the balancer's limit for dropped keepalive connections
+            for n = 1, 32 do -- the balancer repeats at most 32 dropped tries of one request
                 assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true })) -- grants the extra try only if nginx does not
             end
             assert.is_nil(one_peer.ready.peers[1].ejected_until) -- not ejected

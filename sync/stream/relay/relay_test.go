@@ -16,8 +16,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// The relay is a TCP and UDP proxy. A stream is one listening address with its backends (peers). The tests use these helpers:
+// The relay is the TCP and UDP proxy in headgate's stream process. A stream is one listening address with its backends (peers).
+// The tests use these helpers:
 //   - startRelay(t, n) starts a relay that allows n connections, and env.load(streams...) replaces its configuration.
+//   - env.newStream(protocol, peers...) returns a stream on a free address, and env.dial(stream) connects to that address.
 //   - env.startPod("a") starts a TCP backend that sends "a\n" and then echoes its input. The backend of startUDPPod("a") replies to each
 //     datagram with "a" and that datagram.
 //   - env.sendAndExpect(c, text, want) sends text, which may be empty, and expects to read want. An empty want means that the connection
@@ -132,8 +134,8 @@ func TestProxyProtocol(t *testing.T) {
 	from := netip.MustParseAddrPort(c.LocalAddr().String())
 	env.sendAndExpect(c, "", fmt.Sprintf("a\nPROXY TCP4 %s %s %d %d\r\n", from.Addr(), s.Address.Addr(), from.Port(), s.Address.Port()))
 
-	// With AcceptProxy, the client sends a header too, here in two pieces. The relay must convert both incoming versions to each outgoing
-	// version. The index of the outer loop is the outgoing version, where 0 means no header.
+	// With AcceptProxy, the client sends a header too, here in two pieces. The client may use either version. The pod must get the header in
+	// the version that SendProxy names, or no header if SendProxy is 0.
 	s.AcceptProxy = true
 	for version, want := range []string{"", headerV1, headerV2} {
 		s.SendProxy = uint8(version)
@@ -183,7 +185,8 @@ func TestPortInUse(t *testing.T) {
 	env.sendAndExpect(env.dial(taken), "", "a\n")
 }
 
-// One namespace gets only 4 of the relay's 8 connections, which leaves room for other namespaces.
+// A namespace may have only as many connections as are still free. So a single namespace gets 4 of the relay's 8 connections, which leaves
+// room for other namespaces.
 func TestOneNamespaceCannotUseAllConnections(t *testing.T) {
 	env := startRelay(t, 8)
 	greedy, other := env.newStream(model.TCP, env.startPod("a")), env.newStream(model.TCP, env.startPod("b"))
@@ -244,8 +247,8 @@ func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	env.sendAndExpect(c, "4", "pod4")
 }
 
-// A UDP session skips a dead peer, and then stays with its peer until that peer is removed. The test also covers PROXY headers and source
-// ranges.
+// A UDP session skips a dead peer, and then stays with its peer until that peer is removed. A session consists of the datagrams from one
+// client address. The test also covers PROXY headers and source ranges.
 func TestUDP(t *testing.T) {
 	env := startRelay(t, 100)
 	a, b := env.startUDPPod("a"), env.startUDPPod("b")
@@ -269,8 +272,8 @@ func TestUDP(t *testing.T) {
 	s.Sources = []netip.Prefix{} // an empty list of allowed sources denies every client
 	env.load(s)
 	_, _ = io.WriteString(c, "5")
-	// Three sessions began: with "1", with "3" after the peer's removal, and with "4" from a new client. The four datagrams "1" to "4" had one
-	// byte each, and "5" was denied.
+	// The counter Connections counts UDP sessions. Three began: with "1", with "3" after the peer's removal, and with "4" from a new client.
+	// The four datagrams "1" to "4" had one byte each, and "5" was denied.
 	env.waitForStatus("counters", func(got []StreamStatus) bool {
 		return got[0].Denied == 1 && got[0].Connections == 3 && got[0].BytesIn == 4
 	})

@@ -128,6 +128,8 @@ func TestImports(t *testing.T) {
 // importViolation returns the reason why importer must not import the package, or "" if the import is allowed.
 func importViolation(importer, imported string) string {
 	path, inModule := strings.CutPrefix(imported, module+"/") // for another module, path remains the whole import path
+	// A package may import its own subpackages, even if forbiddenImports covers them. For example, one translator must not import another
+	// translator, but may import the packages below its own folder.
 	isOwnSubpackage := inFolder(path, importer)
 	for folder, forbidden := range forbiddenImports {
 		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !isOwnSubpackage {
@@ -183,6 +185,8 @@ func TestImportsOfTests(t *testing.T) {
 	for _, p := range listPackages(t) {
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
 			path, inModule := strings.CutPrefix(imported, module+"/")
+			// test/ and bench/ have the index -1, which is above all layers. So their tests may import anything. The tests of product code may
+			// import a package from test/ only if it is standalone.
 			if inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path()) && !standalone[imported] {
 				t.Errorf("the tests of %s import %s: move them to test/", p.path(), imported)
 			}

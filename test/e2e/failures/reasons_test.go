@@ -267,7 +267,8 @@ func installSharedObjects(t *testing.T, s *testGateway) {
 	h2.StartTLS()
 	t.Cleanup(h2.Close)
 	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list. The last argument of s.Write
-	// makes it from the standard Ingress for the name "admin", by replacing its host, its path and its Service.
+	// builds that Ingress. It starts with the usual manifest for the name "admin". protectedPath changes its host and its path, and
+	// strings.Replace changes its Service.
 	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
 	s.Write("shared.yaml",
 		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),

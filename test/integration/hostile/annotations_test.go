@@ -46,8 +46,8 @@ func prerequisiteAnnotations(name string) []string {
 	case strings.HasPrefix(name, "session-cookie-"), name == "affinity-mode":
 		return []string{"affinity", "cookie"}
 	case name == "proxy-ssl-ciphers":
-		// Leave out proxy-ssl-secret, so that the ciphers stay unused. Otherwise, each list that OpenSSL rejects would cost several runs of nginx
-		// -t.
+		// Leave out proxy-ssl-secret, without which the ciphers are parsed but not used. That saves time, because each cipher list that OpenSSL
+		// rejects would cost several runs of `nginx -t`.
 		return []string{"backend-protocol", "HTTPS"}
 	case strings.HasPrefix(name, "proxy-ssl-"):
 		return []string{"backend-protocol", "HTTPS", "proxy-ssl-secret", "peers"}
@@ -124,8 +124,8 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
 	var cases []annotationCase
 	// add creates the cases for a list of annotations, with one manifest file for each annotation. kind is "i" for Ingress annotations and "s"
-	// for Service annotations, and prefixes the names of objects and files. render returns the manifests of one case. Its pairs are
-	// alternating annotation names and values, starting with the tested annotation.
+	// for Service annotations. It is the first letter of the names, so "i3-7" is the case of Ingress annotation 3 with value 7. render returns
+	// the manifests of one case. It gets alternating annotation names and values: first the tested annotation, then its prerequisites.
 	add := func(kind string, list []annotations.Annotation, render func(name, host string, pairs []string) string) {
 		for i, annotation := range list {
 			var b strings.Builder
@@ -160,8 +160,8 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 			backend = "mute" // "good" speaks only plain HTTP, so use the Service that closes each connection at once
 		}
 		overridingIngress := ""
-		// A second Ingress for the same host overrides the hostile ciphers, because each list that OpenSSL rejects would cost several runs of
-		// nginx -t. TestCiphersOfOneHost covers a rejected list.
+		// Each cipher list that OpenSSL rejects would cost several runs of `nginx -t`. To save that time, a second Ingress for the same host sets
+		// valid ciphers, which override the hostile ones. TestCiphersOfOneHost covers a rejected list.
 		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
 			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
 		}
@@ -191,7 +191,8 @@ func TestHostileAnnotations(t *testing.T) {
 	directives, err := parseConf(conf)
 	product.Must(t, err)
 	for _, v := range hostileValues() {
-		// These directives may contain the value as a single argument, so exclude it from the search below.
+		// A hostile value is a legitimate argument of these three directives, as long as it stays one argument. Remove it there, so that the
+		// search below does not report it.
 		removeArgument(directives, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
 	// Search nginx.conf for unexpected directives, and for arguments with the word "evil", which marks the hostile strings.
@@ -234,8 +235,8 @@ func TestHostileAnnotations(t *testing.T) {
 			t.Errorf("no problem is reported for %s of %s: %q", field, testCase.object, truncate(testCase.value, 80))
 		}
 	}
-	// nginx may only be reloaded for the few settings that are part of nginx.conf: a profile (a route's backend protocol and buffers),
-	// an identity (the TLS settings for a backend), or a host's own TLS settings.
+	// nginx may only be reloaded for its first start, and for the few settings that are part of nginx.conf: a profile (a route's backend
+	// protocol and buffers), an identity (the TLS settings for a backend), or a host's own TLS settings.
 	for reason, n := range status.Reloads {
 		// The first use of ssl-passthrough changes the HTTPS listener, which also needs one reload.
 		if reason == "listener" && n == 1 && g.hasTLSPassthrough() {
@@ -270,7 +271,7 @@ func TestHostileAnnotations(t *testing.T) {
 	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
-// hasTLSPassthrough reports whether nginx.conf hands TLS connections to headgate's separate TCP proxy.
+// hasTLSPassthrough reports whether nginx.conf hands TLS connections to the stream process.
 func (g *gateway) hasTLSPassthrough() bool {
 	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	return err == nil && strings.Contains(string(conf), "headgate.pass_through()")

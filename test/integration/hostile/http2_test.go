@@ -31,7 +31,7 @@ type http2Case struct {
 	trailer []headerField
 	// wants lists the acceptable outcomes, each as "RESPONSE → BACKEND REQUESTS". For example, "200 one → one /x" means that the backend
 	// "one" received /x and responded with 200. Instead of a response, the client may see "reset" (RST_STREAM), "closed" (the connection
-	// ended) or "handshake" (TLS failed).
+	// ended), "handshake" (TLS failed) or "waits" (nothing came before the timeout).
 	wants []string
 	sni   string // the default is one.test
 }
@@ -47,7 +47,6 @@ func http2Cases() []http2Case {
 	const reset = "reset → "
 	refused := []string{"400 → ", reset, "closed → "} // nothing follows the arrow, because no backend may receive a request
 	// A backend would see this text as a second request if the proxy translated the first one to HTTP/1.1 carelessly.
-
 	smuggled := "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
 	large := headerField{"x", strings.Repeat("x", 64<<10)}
 	return []http2Case{
@@ -400,8 +399,8 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	}
 	defer func() { _ = c.conn.Close() }()
 	const caseStream, sentinelStream = 1, 3 // a client's stream IDs are odd
-	// backendRequests lists the requests that have reached a backend. Further down, this function sends a harmless second request, the
-	// sentinel. The argument of backendRequests says whether the sentinel has been sent, and so must be left out of the list.
+	// backendRequests lists the requests that have reached a backend. With the argument true, it leaves out the sentinel, a harmless second
+	// request that is sent further down. The early returns have not sent it yet.
 	const noSentinel = false
 	if err := c.writeRequest(caseStream, testCase); err != nil {
 		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")

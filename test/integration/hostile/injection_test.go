@@ -65,7 +65,7 @@ func hostileModel(s string) *model.Model {
 	}
 	closed := route(model.PathExact, "/closed")
 	closed.Unavailable = s // the reason why this route returns 503
-	// Use s as the key of the host. A key of the form NAME/LISTENER belongs to a host of a Gateway listener.
+	// Use s as the host's name. If s has a slash, split it as the key NAME/LISTENER, which makes this a host of a Gateway listener.
 	key := model.ParseHostKey(s)
 	if key.Listener == "" {
 		key.Name = model.HostName(s) // keep a trailing slash, which ParseHostKey would remove
@@ -164,16 +164,18 @@ func checkPushedState(tb testing.TB, s string) {
 			}
 			continue
 		}
+		// A host of an Ingress has its exact paths in Exact. A host of a Gateway listener, which results from an s with a slash, has its paths in
+		// Rules instead.
 		var host struct {
 			Name  string
 			Exact map[string]int
-			Rules []struct{ Type string } // replaces Exact if the name has a slash, which marks a host of a Gateway listener
+			Rules []struct{ Type string }
 		}
 		if err := json.Unmarshal(o.Body, &host); err != nil {
 			tb.Errorf("%q: %v", truncate(s, 80), err)
 			continue
 		}
-		if len(host.Rules) > 0 { // the hosts of Gateway listeners share their JSON bodies, so only the Key has the name
+		if len(host.Rules) > 0 { // the body of such a host has no name, so take the name from the Key
 			host.Name = strings.TrimPrefix(o.Key, "host/")
 		}
 		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.
@@ -295,8 +297,9 @@ func (p *standaloneProxy) push(m *model.Model) {
 	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
-	// The proxy stores JSON bodies by their hash, and a pointer from each object's key to such a hash. plan.Changes compares those bodies and
-	// pointers with the new model. It also takes the length of each body, for which a dummy value is enough here.
+	// The proxy stores JSON bodies by their hash. For each object's key, it stores a pointer to such a hash. plan.Changes compares these
+	// bodies and pointers with the new model, and gives the records to push. It expects the length of each stored body, but a dummy length is
+	// enough here.
 	lengthByHash := map[string]int{}
 	for _, b := range keys.Bodies {
 		lengthByHash[b] = 1
@@ -390,6 +393,8 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 				}
 			}
 		}
+		// A path below the hostile path must match the Prefix route too. A path that ends in a slash is exempt, because the request then has two
+		// slashes in a row.
 		if got := p.get("prefix.test", percentEncode(path)+"/below"); got != "200 echo" && !strings.HasSuffix(path, "/") {
 			t.Errorf("below %q: got %s", truncate(path, 80), got)
 		}

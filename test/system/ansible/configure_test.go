@@ -210,7 +210,8 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
 	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
-	// The fake systemctl has not really restarted the daemon, so restore the value with which the daemon runs.
+	// The fake systemctl has not really restarted the daemon. Restore the value with which the daemon runs, or each of the following runs
+	// would want to restart it again.
 	set("metrics", map[string]any{"listen": ""})
 	// The steps for BGP and for the gossip key change only a variable of the role. applyChange needs a key, so they pass maxBodySize with its
 	// unchanged value.

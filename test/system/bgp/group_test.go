@@ -22,8 +22,9 @@ import (
 	"headgate/vip/ndp"
 )
 
-// A lab is a set of network namespaces: the edge hosts, a BGP router and a client. lab.AwaitRoutes(t, addresses, hosts...) waits until the
-// router has exactly the given hosts as next hops for the addresses. Without hosts, it waits until the router has no route to them.
+// A lab is a set of network namespaces: the edge hosts, a BGP router and a client. The hosts' priorities fall in the order a, b, c.
+// lab.AwaitRoutes(t, addresses, hosts...) waits until the router has exactly the given hosts as next hops for the addresses. Without hosts,
+// it waits until the router has no route to them.
 
 // awaitOutput repeats a headgate command on a host until its output contains want.
 // A single try is not enough, because a host may learn of a change later than the router.
@@ -72,6 +73,7 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	awaitOutput(t, b, "shared has no owner", "vip", "move", "shared", "c") // A shared VIP cannot be moved.
 
 	traffic := startLoad(t, lab, slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs()))
+	// Drain host a. The command does not wait for the clients' connections to end, so it reports that they are still open.
 	awaitOutput(t, a, "connections to the VIPs are still open", "drain", "--wait", "0s")
 	awaitRoutes(b, b, c)
 	traffic.requireNoLoss(t, "a drain")
@@ -110,7 +112,8 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	allAddresses := slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs())
-	// The notify hook gets the VIP's name as $2, and its new state as $3. It appends them to hookLog ($0), as in "shared MASTER".
+	// Host a runs the notify hook when a VIP changes its state. The hook gets the VIP's name as $2, and the new state as $3. It appends them
+	// to hookLog ($0), as in "shared MASTER". The test expects the state MASTER while the host works, and FAULT after a failure.
 	hookLog := filepath.Join(a.Dir(), "calls")
 	a.Settings = append(a.Settings, `notify: [/bin/sh, -c, 'echo "$2 $3" >> "$0"', `+hookLog+`]`)
 	awaitBothHostsUp := func() {
@@ -252,8 +255,9 @@ func testSingleHostRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Soft
 	awaitAllHealthy(t, lab)
 	traffic.requireNoLoss(t, "the start")
 	traffic.stop(t)
+	// The routes might still be those of the old process. So withdraw one, to show that the new process controls them.
 	a.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
-	lab.AwaitRoutes(t, sharedVIP.Addrs()) // the withdrawal shows that the new process controls the routes
+	lab.AwaitRoutes(t, sharedVIP.Addrs())
 }
 
 // testPoolWithARPAndBGP announces a LoadBalancer address with both protocols: the host that replies to ARP also announces the route.
@@ -282,7 +286,7 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Start(t)
 	lab.Serve(t, service)
-	b.SendCommand(t, "drain", vipclient.Order{})
+	b.SendCommand(t, "drain", vipclient.Order{}) // makes sure that host a has the address at first
 	awaitServedBy(a)
 	lab.AwaitRoutes(t, viplab.Web("")[0].Addrs()) // The VIP "web" is in no advertisement, so it must have no route.
 	b.SendCommand(t, "undrain", vipclient.Order{})

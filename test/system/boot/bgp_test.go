@@ -162,8 +162,8 @@ func (h *host) upgradeAndEnableBGP(t *testing.T) {
 	h.mustRun(t, "systemctl restart headgate-vip headgate")
 }
 
-// testBGPOnOneHost switches one host to BGP, while the host with the earlier release keeps using ARP. The router prefers the BGP route.
-// That breaks the connections to the older host, so the switch itself runs without client load.
+// testBGPOnOneHost switches hosts[1] to BGP, while hosts[0] keeps the earlier release and ARP. The router prefers the BGP route. That
+// breaks the connections to the older host, so the switch itself runs without client load.
 func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	older, newer := p.hosts[0], p.hosts[1]
 	newer.upgradeAndEnableBGP(t)
@@ -179,13 +179,14 @@ func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	p.awaitAnnouncedBy(t, newer)
 }
 
+// testBGPOnSecondHost switches the remaining host, which is hosts[0], to BGP. No request may fail.
 func (p *pair) testBGPOnSecondHost(t *testing.T) {
 	assertNoLossDuring(t, sharedAddress, "the upgrade and join of the second host", func() {
 		p.hosts[0].upgradeAndEnableBGP(t)
 		p.awaitAllAnnounce(t)
 	})
 	for _, h := range p.hosts {
-		h.awaitOutput(t, "headgate doctor", "tor")
+		h.awaitOutput(t, "headgate doctor", "tor") // the report must name the BGP peer
 	}
 }
 
@@ -309,12 +310,14 @@ func (p *pair) testBGPReload(t *testing.T) {
 		if out := h.mustFail(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
 			t.Errorf("a peer without an ASN: %s", out)
 		}
-		edit("from: all", "from: owner") // This change needs a restart, so the reload must not apply it.
+		// This change needs a restart, so the reload must not apply it. Both commands must ask for the restart. The "!" means that `headgate bgp
+		// status` must also exit with an error.
+		edit("from: all", "from: owner")
 		h.awaitOutput(t, "headgate reload || true", "restart headgate-vip")
 		h.awaitOutput(t, "! headgate bgp status", "restart headgate-vip")
 		p.awaitAnnouncedBy(t, p.hosts[:]...)
 
-		edit("", "") // restores the original configuration
+		edit("", "") // restores the original configuration; the process has not applied the last edit, so no reload is needed
 		p.awaitAllAnnounce(t)
 		// With a wrong password, the first host loses its session, and only the second host announces the VIPs.
 		if out := h.mustRun(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {

@@ -18,8 +18,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// This file has the two servers that the booted hosts talk to: a backend on backendAddress, and an API server on serverAddress. The hosts
-// reach both through the network bridge that makeBridge sets up. The file also has basic checks of a host from a client's side.
+// The edge hosts of this package are containers that boot with systemd. This file has the two servers that they talk to, both started by
+// the test: a backend on backendAddress, and an API server on serverAddress. The hosts reach both through the network bridge that
+// makeBridge sets up. The file also has basic checks of a host from a client's side.
 
 // backendBody is the body of the backend's responses.
 const backendBody = "the shop is open"

@@ -21,6 +21,9 @@ import (
 // on the first host, which holds the virtual IP address (VIP), while the second host stays healthy.
 // After each fault, clients must get correct responses again within 15 s, and `headgate status` on the faulty host must report the fault.
 //
+// "The VIP" in this file is sharedAddress, which one host at a time holds and announces with ARP. Every healthy host also announces two
+// addresses with BGP: routedAddress for the Ingresses, and routedBalancerAddress for a LoadBalancer Service.
+//
 // The site s has the two hosts, s.first and s.second. s.startProbes starts the clients, each of which keeps checking one feature. Their
 // method stopAndCheck enforces the limit of 15 s. awaitOutput repeats a command until it succeeds and prints the given text, so with "" it
 // waits only for success.
@@ -157,8 +160,8 @@ func (s *site) expectHandover(t *testing.T, clients *probeRunner, faultTime time
 	s.second.awaitOutput(t, "headgate status", "")
 }
 
-// testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address, which the first host misses.
-// This simulates an expired token. A real expiry would take at least ten minutes.
+// testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address. The first host misses that
+// change, so its state is stale. The revocation stands in for an expired token, because a real expiry would take at least ten minutes.
 func (s *site) testRevokedToken(t *testing.T) {
 	// This client has the first host's token, and shows when the API server begins to refuse it.
 	config, err := clientcmd.BuildConfigFromFlags("", s.first.path(kubeconfigFile))
@@ -195,8 +198,8 @@ func (s *site) testRebootWhileStale(t *testing.T) {
 	s.awaitHealthyPair(t)
 }
 
-// awaitNoStateDifference is like awaitNoDifference, but works while the first host has not read the cluster since it booted.
-// It uses a changed setting as the marker.
+// awaitNoStateDifference does the same job as awaitNoDifference, but also works while the first host has not read the cluster since it
+// booted. Its marker is a changed setting instead of a plugin file, and it checks only the second host's report.
 func (s *site) awaitNoStateDifference(t *testing.T) {
 	t.Helper()
 	settings := s.second.read(t, configFile)

@@ -19,8 +19,8 @@ import (
 
 // hostLifecycle is the state of TestTheLifeOfAHost, which takes one booted host from the installation of the package to its purge.
 //
-// The package has four systemd units: headgate (the daemon, which reads the cluster), headgate-proxy (nginx), headgate-stream (the TCP
-// proxy for TLS passthrough) and headgate-vip (which manages virtual IP addresses and routes).
+// The package has four systemd units: headgate (the daemon, which reads the cluster), headgate-proxy (nginx), headgate-stream (the stream
+// process, which serves TLS passthrough) and headgate-vip (which manages virtual IP addresses and routes).
 //
 // The host is a Debian system in a systemd-nspawn container. mustRun and mustFail run a shell command on it, require success or failure,
 // and return the output. assertNoLossDuring sends requests to the host while an action runs, and checks that none of them fails.
@@ -328,7 +328,8 @@ func (l *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
 		// Give nginx's temporary folders the wrong owner, as `nginx -t` does when root runs it.
 		// The large upload below checks that nginx can write to them again after the installation.
 		l.mustRun(t, breakTempFolderOwner)
-		l.mustRun(t, "systemctl stop headgate-vip") // release 0.1 did not run this unit on a host without VIPs
+		// Release 0.1 did not run headgate-vip on a host without VIPs. So each installation starts with that unit stopped, as it would there.
+		l.mustRun(t, "systemctl stop headgate-vip")
 		assertNoLossDuring(t, l.address, "install of "+step.version, func() {
 			proxy, stream := l.mainPID(t, "headgate-proxy"), l.mainPID(t, "headgate-stream")
 			l.apt(t, "install "+step.options+" headgate="+step.version)
@@ -442,7 +443,7 @@ func (l *hostLifecycle) testRebootWithoutCluster(t *testing.T) {
 	}
 	l.mustRun(t, "systemctl stop headgate && systemctl restart headgate-proxy")
 	awaitServing(t, l.address, bootTimeout) // the proxy restores its state without the daemon
-	l.awaitBasicAuth(t)
+	l.awaitBasicAuth(t)                     // the password protection from an earlier stage must still be in effect
 	l.cluster.Resume(t)
 	l.mustRun(t, "systemctl start headgate")
 	l.awaitReady(t)

@@ -130,8 +130,9 @@ func (p *pair) addPool(t *testing.T) {
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}),
 			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
-	// Wait until each host listens on the new ports. Requests would only test the host that holds the addresses, and the other host may
-	// finish its reload many seconds later. `headgate status --wait` cannot be used, because release 0.2 lacks it.
+	// Wait until each host has the Gateway's route and listens on its TLS port. Requests would only test the host that holds the addresses,
+	// and the other host may finish its reload many seconds later. `headgate status --wait` cannot be used, because the hosts may run release
+	// 0.2, which lacks that flag.
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
 	}
@@ -147,8 +148,8 @@ func (p *pair) testPoolSurvivesDaemonRestart(t *testing.T) {
 	p.finishHeldRequests(t, open)
 }
 
-// testStreamRestartAndStop tests headgate-stream, the TCP proxy that serves the TLSRoute. A restart must not fail any request.
-// A stop must close the open connections and leave no child process behind.
+// testStreamRestartAndStop tests headgate-stream, the stream process, which serves the TLSRoute. A restart must not fail any request. A
+// stop must close the open connections and leave no child process behind.
 func (p *pair) testStreamRestartAndStop(t *testing.T) {
 	h := p.hosts[0]
 	stopAndCheckLoad := p.startTCPLoad(t)
@@ -204,8 +205,8 @@ func (p *pair) dataPaths() map[string]dataPath {
 func (p *pair) awaitPoolServedBy(t *testing.T, owner *host) {
 	t.Helper()
 	iface := "host0"
-	if p.router != nil {
-		iface = "lo" // addresses that BGP announces are on the loopback interface
+	if p.router != nil { // The pair has a router only in the test of BGP, where the hosts keep the addresses on the loopback interface.
+		iface = "lo"
 	}
 	product.Within(t, bootTimeout, func() error {
 		out := owner.mustRun(t, "ip -brief address show dev "+iface)
@@ -277,7 +278,7 @@ func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response 
 func (p *pair) testRemoval(t *testing.T) {
 	for i, h := range p.hosts {
 		p.awaitPoolServedBy(t, h)
-		// The removal must also end a frozen TLS child, which cannot exit by itself.
+		// headgate-stream terminates TLS in a child process. Freeze that child, so that it cannot exit by itself. The removal must end it anyway.
 		h.mustRun(t, "kill -STOP $("+tlsChildPIDsScript+") && dpkg --remove headgate")
 		h.awaitNoTLSChild(t)
 		if now := h.mustRun(t, kernelStateScript); now != p.initialKernelState[i] {

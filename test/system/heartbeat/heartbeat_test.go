@@ -81,6 +81,7 @@ func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
 	healed := time.Now()
 	for _, h := range []*host{a, b} {
 		event := h.awaitEvent(t, "up", "") // about any host
+		// The reason must say that the earlier report of silence was a false alarm.
 		if event.Restarted || !strings.Contains(event.Reason, "its death is taken back") {
 			t.Errorf("%s reported %+v", h.Host, event)
 		}
@@ -311,6 +312,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	for range 20 {
 		send(recorded) // a frame of b's previous process
 	}
+	// Kill b again. If host a had ever taken the recording for a sign of life, it would have counted a false alarm.
 	b.signal(t, syscall.SIGKILL)
 	a.awaitEvent(t, "crashed", "b")
 	if member := a.status(t).Status[0]; member.FalseCrashes+member.FalseSilences > 0 {

@@ -56,7 +56,7 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.ChannelName // the transport that has caused the event: the TCP session, UDP or Ethernet
+	Detector  heartbeat.ChannelName // the channel that has caused the event: the TCP session, UDP or Ethernet
 	Restarted bool                  // the other host runs a new process
 	Reason    string                // a short explanation of the event
 	State     string                // the data that the other host has published
@@ -258,7 +258,8 @@ func (h *host) eventsOfKind(kinds ...string) []childMessage {
 	return list
 }
 
-// status asks the child for its status by sending it an empty line, and waits for the response.
+// status asks the child for its status by sending it an empty line, and waits for the response. It skips all events before that response,
+// so a later awaitEvent does not see them. eventsOfKind still does.
 func (h *host) status(t testing.TB) childMessage {
 	t.Helper()
 	if _, err := io.WriteString(h.stdin, "\n"); err != nil {

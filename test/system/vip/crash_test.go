@@ -142,15 +142,16 @@ func testSpeakersKilledAtRandom(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitSoleOwner(t, lab.Other(owner), "the last kill")
 }
 
-// testKillsDuringPreemption restarts the speaker of the preferred host, and then kills either speaker at a random moment: before,
-// during or just after the preferred host takes the VIP back. One speaker is always alive, so very few connections may be refused.
-// In the end, the client's neighbor cache must point to the owner.
+// testKillsDuringPreemption restarts the speaker of the preferred host, and then kills either speaker at a random moment: before, during or
+// just after the preferred host takes the VIP back. One speaker is always alive, so only very few connections may be refused or cut. In the
+// end, the client's neighbor cache must point to the owner.
 func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	lab.Hosts[0].Settings = append(lab.Hosts[0].Settings, "priority: 150")
 	lab.Start(t)
-	// Unlike the clients of startClients, these clients time out before TCP would retransmit a request. So a lost connection counts as a
-	// timeout, and not as a refusal. The last argument of NewClient is the interval between requests.
+	// The check below ignores timeouts, and counts only the other errors (damage.Refused), such as a reset. So these clients get a shorter
+	// timeout than those of startClients. A request whose packet is lost then times out before TCP retransmits it, and is not counted. The
+	// last argument of NewClient is the interval between requests.
 	lab.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -178,8 +179,8 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, damage := range lab.clientImpact(t) {
 		t.Logf("%d of %d failed: %s", damage.Failed, damage.Attempts, damage.FirstError)
-		// The host of a killed speaker normally keeps serving its open connections. But a speaker can be killed just after it has taken the VIP,
-		// before the other host has learned of that. A few refused connections are therefore tolerated.
+		// A killed speaker normally breaks no connection, because its host keeps serving the open ones. The exception is a speaker that is killed
+		// just after it has taken the VIP, before the other host has learned of that. So a few broken connections are tolerated.
 		if damage.Refused > rounds/4 || damage.StillFailing {
 			t.Errorf("%+v, want hardly a connection that was cut", damage)
 		}
@@ -252,6 +253,8 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%d of %d open connections survived: %s", alive, flowCount, firstError)
 		}
 		flows.Close()
+		// Flows lists the VIPs for which the new owner still passes old connections to the previous owner. The clock changes must not have ended
+		// that period early.
 		if f := other.Status(t).Flows; len(f) == 0 {
 			t.Error("the new owner has already stopped passing old connections to the previous owner")
 		}

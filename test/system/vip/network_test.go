@@ -111,8 +111,9 @@ func switchPort(h *viplab.Host) netns.End {
 	return netns.End{Namespace: h.Namespace, Interface: viplab.Interface}
 }
 
-// All frames from the owner to the other host are lost, including ARP replies. The other host must assume that the owner is dead, and
-// take the VIP. The owner still receives frames and gives the VIP up, so exactly one host must end up with it.
+// All frames from the owner to the other host are lost, including ARP replies. So the other host assumes that the owner is dead, and may
+// take the VIP. The owner still receives frames, so it would notice that, and give the VIP up. The test accepts either host as the owner,
+// as long as exactly one has the VIP.
 func testOneWayCut(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPairOnSwitch(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -181,8 +182,9 @@ func testCPUSaturated(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// To save public addresses, hosts may have no IPv4 address except the VIP, which is then configured with a prefix length.
-// ARP must still work, even with arp_ignore=2. A planned move must break no connection, and the hosts must keep their default routes.
+// To save public addresses, hosts may have no IPv4 address except the VIP, which is then configured with a prefix length. ARP must still
+// work, even with arp_ignore=2, with which a host answers only senders in the subnet of the requested address. A planned move must break no
+// connection, and the hosts must keep their default routes.
 func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
@@ -202,6 +204,7 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, h := range lab.Hosts {
 		h.Namespace.Sysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore", "2") // the VIP must also work on a host hardened like this
+		// The host has no address in the gateway's subnet, so the kernel accepts this default route only with the flag "onlink".
 		if err := h.Namespace.Netlink().RouteAdd(&netlink.Route{
 			LinkIndex: h.Namespace.Link(t, viplab.Interface).Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 			Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},

@@ -100,8 +100,8 @@ func hasAddress(t *testing.T, h *viplab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
 
-// testWeightedBackends splits each service among three backends (shares). Two backends have one pod each. The third has no pods, so its
-// part of the connections must be refused.
+// testWeightedBackends splits each service's connections among three backends, by weight. Each backend is one entry of the field Shares.
+// Two backends have one pod each. The third has no pods, so its part of the connections must be refused.
 func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
@@ -188,6 +188,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("an established connection: %v", err)
 	}
 	lab.Serve(t, services[2]) // keep only TCP over IPv6
+	// The names of a service's nftables objects begin with its protocol, so no name with "udp/" may be left.
 	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listRules), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
@@ -263,8 +264,8 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	allowAll.Sources = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
 		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
-	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
-	// headgate manages the occupied address, 192.0.2.128, in one group with 192.0.2.120. That second address must work anyway.
+	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host. The
+	// occupied address, 192.0.2.128, is in the same failover group as pool4, 192.0.2.120. Its conflict must not keep pool4 from working.
 	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
 	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
@@ -274,7 +275,8 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
 	lab.AwaitSettled(t)
 	for _, s := range restricted {
-		// Use the service's port as the client's port too. The pod's UDP reply is then addressed to the service itself, but must not be denied.
+		// Use the service's port as the client's port too. The pod sees the service's address with the client's port as the source, so its UDP
+		// reply is addressed to the service itself. The source ranges must not deny that reply.
 		clientIP := s.Sources[1].Addr()
 		from := netip.AddrPortFrom(clientIP, s.Address.Port())
 		connect(t, lab.Client, from, s)
@@ -353,7 +355,8 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	requireOnlyServicesForwarded()
-	// On this interface, the pods see the host's own address. Such a connection cannot survive a failover, so it counts as unprotected.
+	// On the second interface, the pods see the host's own address as the source, and not the service's address. Only the service's address
+	// moves in a failover, so such a connection cannot survive one. It counts as unprotected.
 	if stats := serviceStats(t, h, services[0]); stats.Unprotected != 1 {
 		t.Errorf("a connection from the host's address must count as unprotected: %+v", stats)
 	}
@@ -374,8 +377,9 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		requireNoResponse(t, lab.Client, services[0])
 		return h.Status(t).Services.Blocked > 0
 	})
-	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")            // a fault that doctor must report
-	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept" // headgate sets this mark on the flows of services
+	// Add a second fault that doctor must report. The rule that doctor must suggest accepts the mark that headgate sets on its flows.
+	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
+	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
 	if out := runDoctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
 	}

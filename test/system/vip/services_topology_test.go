@@ -57,7 +57,8 @@ func requireFlowsSurvive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, 
 	}
 }
 
-// awaitCopies waits until replication to a host has caught up. It opens new flows, and waits until the host has their entries.
+// awaitCopies waits until the host has copies of the connection tracking entries of all flows so far. It opens new flows as markers, and
+// waits until the host has the entries of those.
 func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
 	t.Helper()
 	for range 2 { // a copy from the first round can arrive before the copies of older flows, so wait for a second round too
@@ -85,7 +86,8 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...) // routedClient has only IPv4
 	lab.awaitCopies(t, b, services)
 	requireFlowsSurvive(t, flows, pods, "copied")
-	// CountTracked counts only the entries that headgate has marked as forwarded flows, so b's own entries must not be among them.
+	// CountTracked counts only the entries that headgate has marked as forwarded flows. b's own entries have no such mark, so the count is 0
+	// unless a copy has replaced one. A copy that b skips for this reason must not be reported as refused.
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
@@ -213,11 +215,12 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
 	h, pods := lab.Hosts[0], lab.NewPods(t, 50)
 	lab.Start(t)
-	// The second group of Services is served on port 5001 of all addresses, so clients reach it at the VIP "web".
+	// The Services on port 5001 have the wildcard address, so the host serves them on all its addresses.
 	lab.Serve(t,
 		slices.Concat(tcpAndUDPServices(pool4, pool6, 5000, 50),
 			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
 	lab.AwaitSettled(t)
+	// These are the same Services as the client dials them. It reaches port 5001 at the VIP "web".
 	services := slices.Concat(tcpAndUDPServices(pool4, pool6, 5000), tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5001))
 	flows := connectAll(t, lab.Client, services)
 	h.FreezeVIP(t)
@@ -232,6 +235,7 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	h.ThawVIP(t)
+	// The thawed process restores the rules. Its counter Flushes says how often another program has deleted them.
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	requireFlowsSurvive(t, append(flows, connectAll(t, lab.Client, services)...), pods, "with-rules")
 	// With the rules back, a port without a Service must be refused at once.
@@ -278,6 +282,7 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	// A new client has no cached MAC address for the IPv4 address, which has moved to b.
 	newClient := lab.Join(t, 201)
 	connectAll(t, newClient, ipv4Services)
+	// Host a must still have the pool's IPv6 address, and the VIP "web", which isSoleOwner checks.
 	if !hasAddress(t, a, pool6) || !lab.isSoleOwner(a) {
 		t.Error("addresses that work have moved")
 	}
@@ -318,7 +323,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	checkAllServed := func() {
 		t.Helper()
-		// One rule sends marked replies to table 100. The other lets marked requests skip the administrator's rule.
+		// For each IP family, one rule sends marked replies to table 100. The other lets marked requests skip the administrator's rule, because
+		// table 100 would lead them to the router instead of the pod.
 		netns.Eventually(t, viplab.WaitTimeout, "headgate has added two rules for each IP family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
@@ -328,7 +334,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 				clientIP = far4
 			}
 			connect(t, router, netip.AddrPortFrom(clientIP, 0), s)
-			connect(t, router, anySource, s) // this client's own address matches the rule, but its requests must still reach the pod
+			// This client is in the public network itself, so its requests match the administrator's rule. They must still reach the pod.
+			connect(t, router, anySource, s)
 		}
 		connectAll(t, lab.Client, internalServices) // these reach the same pod, but match no rule
 	}

@@ -103,7 +103,9 @@ describe("a session", function()
     sessions.prepare(CONF, MAX_HEADER_BYTES)
     -- A session is the content of the encrypted login cookie. session.claims describes the user, and session.token is the refresh token.
     local now -- the fake clock, in seconds
-    local provider -- the identity provider's endpoints; instead of a URL, each has a name, the key in `responses` and `last_requests`
+    -- The fake identity provider has the endpoints "token", "jwks" and "userinfo". Each endpoint's URL is simply its name, which is also
+    -- its key in `responses` and `last_requests`.
+    local provider
     local real_ngx
     local responses -- the fake provider's response for each endpoint, or nil for a timeout
     local last_requests -- the last request to each endpoint
@@ -137,8 +139,8 @@ describe("a session", function()
         return refresher
     end
 
-    -- Log in on the proxy "one", with the tokens in responses.token. The ID token must repeat the nonce "n" of the login.
-    -- Returns the session, or nil and a failure.
+    -- Finish a login on the proxy "one", with the tokens in responses.token. The last argument describes the login that the browser has
+    -- begun. Its nonce is "n", so the ID token must have that nonce too. Returns the session, or nil and a failure.
     local function login()
         local client = new_proxy("one")
         return client.build_session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
@@ -162,8 +164,9 @@ describe("a session", function()
             get = unchanged, -- each nginx variable has its own name as its value
             scheme = function() return "https" end,
             after_filters = noop,
-            -- The host's routes that have a login. The first needs the claim "groups" from the policy under test, a/b. The second
-            -- needs "team", but from another policy. So "groups" is the only required claim in these tests.
+            -- The login asks the host's routes which claims they need. `claims_from` names the policies whose logins supply a route's
+            -- claims. The first route needs "groups" from the policy under test, a/b. The second route needs "team", but from the login of
+            -- another policy. So "groups" is the only required claim in these tests.
             routes_with_paths = function()
                 return {
                     { needed_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
@@ -191,6 +194,7 @@ describe("a session", function()
     end)
 
     it("ignores userinfo for another user, and email_verified for another address", function()
+        -- userinfo confirms a different email address than the ID token has. That must not make boss@a.test count as verified.
         id_token_claims.email = "boss@a.test"
         responses.userinfo.body = { sub = "ann", email = "ann@a.test", email_verified = true }
         assert.is_nil(login().claims.email_verified)
@@ -212,6 +216,7 @@ describe("a session", function()
     end
 
     it("begins while userinfo is down only if the ID token has all required claims", function()
+        -- The required claim "groups" is only in userinfo, so the login fails. It succeeds once the ID token has that claim too.
         responses.userinfo = nil
         local _, failure = login()
         assert.is_true(failure.temporary)
@@ -230,7 +235,7 @@ describe("a session", function()
     end)
 
     -- Advance the clock to session.late, when the refresh is due on every proxy. Return the refreshed session, or nil if it has ended.
-    -- A refresher remembers the results of its refreshes. Without the second argument, this uses a new one, which remembers nothing.
+    -- A refresher remembers the results of its refreshes. If the caller passes none, a new one is used, so the provider is always called.
     local function renew(session, refresher)
         now = session.late
         refresher = refresher or new_refresher("one")
