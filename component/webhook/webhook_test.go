@@ -33,8 +33,9 @@ func must[T any](value T, err error) T {
 
 // host is the admission webhook of one gateway host, together with a fake cluster.
 //
-// All hosts share the webhook's Keys through a Secret. Keys has three generations: Previous, Current and Next. Each generation has a CA
-// certificate and a secret URL path. A host issues its own TLS certificate, which is valid for servingLifetime.
+// All hosts share the webhook's Keys through a Secret. Keys has three generations: Previous, Current and Next, and a rotation moves each
+// one step back. Each generation has a CA certificate and a secret URL path. A host issues its own TLS certificate, which is valid for
+// servingLifetime.
 type host struct {
 	*Server
 	world *composetest.World // the fake cluster; its method Spec adds an object from lines of YAML
@@ -62,8 +63,9 @@ func (h *host) syncWithSecret(secret snapshot.Object) {
 
 func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(snapshot.Key{})) }
 
-// tryCall acts as an API server whose registration was made from k. It returns an error if, at the time now, that server would not
-// trust the host's certificate, or the host would not accept its secret URL path.
+// tryCall plays an API server that calls the webhook at the time now. The server's webhook configuration, with the CAs to trust and the
+// URL, was made from the keys k. tryCall returns an error if the server does not trust the host's certificate, or if the host does not
+// accept the secret URL path.
 func (h *host) tryCall(k *Keys, now time.Time) error {
 	registration := k.Registration("test", nil, "Ignore") // for all namespaces, with the failure policy Ignore
 	client := registration.Webhooks[0].ClientConfig
@@ -120,13 +122,13 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 	h := newHost(t, Config{})
 	for hostVersion := range versions {
 		h.syncWithSecret(secretOf(&versions[hostVersion]))
-		for registered := range versions {
-			apart := max(hostVersion-registered, registered-hostVersion)
-			err := h.tryCall(&versions[registered], now)
+		for serverVersion := range versions {
+			apart := max(hostVersion-serverVersion, serverVersion-hostVersion)
+			err := h.tryCall(&versions[serverVersion], now)
 			succeeded := err == nil
 			wantSuccess := apart <= 1
 			if succeeded != wantSuccess {
-				t.Errorf("the host has version %d and the API server %d: got %v, want success: %t", hostVersion, registered, err, wantSuccess)
+				t.Errorf("the host has version %d and the API server %d: got %v, want success: %t", hostVersion, serverVersion, err, wantSuccess)
 			}
 		}
 	}
@@ -212,8 +214,8 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	}
 }
 
-// `headgate webhook status` sends a probe Ingress. On a machine without the hosts' configuration, it uses the namespace default, which
-// the hosts may not watch. The probe must get its response anyway.
+// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. On a machine without the hosts' configuration,
+// it uses the namespace default, which the hosts may not watch. The webhook must respond to the probe anyway.
 func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})

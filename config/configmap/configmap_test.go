@@ -15,7 +15,7 @@ import (
 // These tests apply an ingress-nginx ConfigMap to headgate's configuration, with Apply(configuration, snapshot, lastGood, verify).
 //   - lastGood, of the type Kept, holds the ConfigMap's last good values, which replace invalid or unreadable values. Kept{} stands for
 //     a first start. Apply returns the updated values in Result.Kept.
-//   - verify is an optional function that lets nginx check the result.
+//   - verify is an optional function that lets nginx check the resulting configuration.
 //
 // Restore rebuilds a result from the last good values alone, as the daemon does after a restart.
 
@@ -179,8 +179,8 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 // An invalid access restriction must not be ignored. The valid entries of a list still apply. An allow-list without any valid entry becomes
 // 0.0.0.0/32, which matches no client.
 //
-// Each case passes its last good values on to the next case. If the substitute 0.0.0.0/32 of the first case were wrongly stored as a good
-// value, the second case would also give 0.0.0.0/32.
+// That substitute must not be saved as a last good value. To check this, each case passes its last good values on to the next. The second
+// case has an invalid entry too, so a saved 0.0.0.0/32 would replace its list.
 func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
@@ -203,8 +203,8 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 	}
 }
 
-// The ConfigMaps of settings and of TCP services are read once and saved. After a restart both are unreadable, so the saved values
-// must apply.
+// headgate reads two ConfigMaps of ingress-nginx: one with settings, and one with TCP services. The test reads both once, and saves their
+// values. After a restart both are unreadable, so the saved values must apply.
 func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	c := baseConfig()
 	c.StateDir = t.TempDir()
@@ -212,7 +212,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
 	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"},
 		&snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
-	// A ConfigMap is "unknown" if it is unreadable and has no saved values. The result then gives the reason.
+	// If a ConfigMap is unreadable and has no saved values, its settings are unknown. Result.Unknown then holds the reason.
 	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
 		t.Error("a ConfigMap that was never read counts as known")
 	}
@@ -301,8 +301,8 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 	}
 }
 
-// As in ingress-nginx, use-forwarded-headers trusts every IPv4 client by default. That default must not apply if headgate.yaml
-// overrides the key.
+// As in ingress-nginx, "use-forwarded-headers: true" alone also makes every IPv4 client a trusted proxy. If headgate.yaml sets
+// useForwardedHeaders to false, that wins, and the ConfigMap must not change the trusted proxies either.
 func TestOverriddenKeyDoesNotTrustAllClients(t *testing.T) {
 	values := data{"use-forwarded-headers": "true"}
 	c := baseConfig()

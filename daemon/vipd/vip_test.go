@@ -266,7 +266,7 @@ func TestCommands(t *testing.T) {
 	if s.Host != "edge1" || s.VIPs[0].Owner != "edge1" {
 		t.Errorf("want edge1 as both the host and the VIP's owner: %+v", s)
 	}
-	// s.Counts counts the transitions of the VIPs by state and reason.
+	// Each entry of s.Counts counts the transitions of one VIP to one state, for one reason. Each transition has happened only once so far.
 	if last := s.Counts[len(s.Counts)-1]; last.Count != 1 {
 		t.Errorf("the last transition counter is %+v, want a count of 1", last)
 	}
@@ -325,9 +325,9 @@ func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	}
 }
 
-// The addresses of the VIPs normally have a short lifetime in the kernel. They get a long lifetime while no other host could take them
-// over, and a marker file records this. Cleanup, which runs after the process has ended, must then leave the addresses in place. With the
-// short lifetime, it removes them.
+// Cleanup runs after the VIP process has ended, and normally removes the VIPs' addresses. It must leave them in place if no other host
+// could take them over. The process records that case in a marker file. updateMarker learns of it from the addresses' lifetime in the
+// kernel: the process uses longLifetime only in that case.
 func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
@@ -444,8 +444,8 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	}
 }
 
-// Each case maps a host's gossip metadata to its heartbeat address and its own IP addresses. The default heartbeat port is 7947.
-// The metadata has the form "vip=PORT ADDRESS...".
+// parseMember reads a host's gossip metadata, which has the form "vip=PORT ADDRESS...". Each case expects the host's heartbeat address, and
+// then the list of its own IP addresses. Without a valid port, the heartbeat address has the default port 7947.
 func TestParseMember(t *testing.T) {
 	gossipAddress := netip.MustParseAddrPort("10.0.0.2:7946")
 	for meta, want := range map[string]string{

@@ -66,7 +66,8 @@ func putObject(d *Desired, o *luastate.Object) {
 }
 
 // Each case changes the applied state (a) or the desired state (d), and lists the reasons for which nginx must then be reloaded. nil means
-// no reload. Removing a profile or the Lua code of the log phase needs no reload. An identity is a set of TLS settings for backends.
+// no reload. A profile or a log phase that is not needed any more simply stays in nginx.conf, so removing it needs no reload. A profile's
+// Identity names its TLS settings for backends.
 func TestReloadReasons(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -98,7 +99,7 @@ func TestReloadReasons(t *testing.T) {
 			}, []Reason{NewProfile, NewIdentity}},
 		"identity no longer used": {
 			func(a *Applied, _ *Desired) { addProfile(&a.Config, model.Profile{Identity: "a"}) }, nil},
-		// Limited is set while any Service has a concurrency limit.
+		// Limited is set while any Service has a concurrency limit. The first limit needs a reload, which is reported as NewProfile.
 		"first limit added":   {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
 		"last limit removed":  {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
 		"log phase added":     {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
@@ -143,7 +144,8 @@ func TestReloadReasons(t *testing.T) {
 }
 
 // Each case has a change, the expected update of the dict, and whether a push is needed. Upstreams must be set before the hosts that
-// reference them, and deleted after those hosts. An object with the flag Keep has no body, and asks to keep the dict's current value.
+// reference them, and deleted after those hosts. A desired object with the flag Keep has no body. It means "leave this entry of the dict as
+// it is".
 func TestDelta(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change   func(*Applied, *Desired)
@@ -297,8 +299,10 @@ func TestDictSizeFor(t *testing.T) {
 }
 
 // For any sequence of states, applying the deltas must give exactly the desired dict. No pointer may lack its body at any step, and a
-// second diff must be empty. The function Changes compares the whole state with the dict. The method changes examines only the objects that
-// differ from the previous state, and must give the same delta.
+// second diff must be empty.
+//
+// There are two ways to compute a delta, which must agree. The full diff, Changes, compares the whole state with the dict. The incremental
+// diff, Applied.changes, examines only the objects that differ from the previous state.
 func TestPropertyDeltaLeadsToState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pointers, bodies := map[string]string{}, map[string]int{} // the simulated dict: hashes by pointer, and body lengths by hash

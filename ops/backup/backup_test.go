@@ -313,7 +313,8 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 }
 
 // Each case backs up the host edge2 (eth0, 192.0.2.12/24) with the given configuration, and plans a restore on a host with the given
-// hostname, interface and address. It expects either an error, or a line among the plan's changes and to-dos.
+// hostname, interface and address. The options stand for command-line flags such as --same-host. A case expects either a part of an error,
+// or a part of a line among the plan's changes and to-dos.
 func TestHostSpecificValues(t *testing.T) {
 	// In this configuration, edge2 has the name "left" within its group.
 	const namedLeft = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
@@ -393,6 +394,7 @@ func TestRestoreLosesNoExistingFile(t *testing.T) {
 	writeFiles(t, used, displaced)
 	writeFiles(t, used, kept)
 	plan, saved := restore(t, used, archive, Options{})
+	// Only the two files below /etc are the administrator's. The daemon's state files are replaced or removed without a conflict.
 	if want := []string{config.DefaultFile, "/etc/headgate/plugins/tenant.lua"}; !slices.Equal(plan.Conflicts, want) {
 		t.Errorf("conflicts: %q, want %q", plan.Conflicts, want)
 	}
@@ -486,7 +488,8 @@ func plantLink(t *testing.T, h Host, path, target string) {
 func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 	needRoot(t)
 	archive := backUp(t, newEdge2(t))
-	// Each link leads from the state folder into /private, which only root should be able to change.
+	// The daemon's user plants a link from the state folder into /private, which only root may change. The link takes the place of the folder
+	// acme, or of the file gossip.keyring. A plan that is made afterwards must fail.
 	for link, target := range map[string]string{"acme": "../../../private", "gossip.keyring": "../../../private/file"} {
 		fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 		writeFiles(t, fresh, map[string]string{"/private/file": "of root"})
@@ -504,7 +507,7 @@ func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 		if entries, _ := os.ReadDir(fresh.Root + "/private"); len(entries) != 1 || after["/private/file"] != "of root" {
 			t.Errorf("the restore has written through the link %s", link)
 		}
-		if link != "acme" { // Only acme is a folder.
+		if link != "acme" { // The rest applies only to the link in place of a folder.
 			continue
 		}
 		if err == nil || !maps.Equal(before, after) {
@@ -541,10 +544,10 @@ func TestBackupWarnsAboutFilesThatItCannotInclude(t *testing.T) {
 	must(t, os.Remove(h.Root+"/var/lib/GeoIP/country.mmdb"))
 	must(t, os.Remove(h.Root+"/var/log/headgate/own.log"))
 	writeFiles(t, h, map[string]string{
-		"/etc/headgate/plugins/tenant.lua":  "a mistake", // differs from the daemon's copy in plugins.json
+		"/etc/headgate/plugins/tenant.lua":  "a mistake", // differs from the version in use, which the daemon has saved in plugins.json
 		"/etc/headgate/caf\xe9":             "a name in Latin-1",
 		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
-		// This is the daemon's copy of site.conf, with "deny all;" in base64. It differs from the file on disk.
+		// The daemon's saved version of site.conf is "deny all;", in base64. That too differs from the file on disk.
 		"/var/lib/headgate/includes.json": `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
 	})
 	plan, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})

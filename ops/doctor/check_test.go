@@ -303,7 +303,8 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 		writeFileTree(t,
 			map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
 	for _, c := range []struct {
-		// In an Installation, Binary is the chosen binary, Others lists the other installed ones, and Reason explains the choice.
+		// In an Installation, Binary is the chosen binary, Others lists the other installed ones, and Reason explains the choice. The default
+		// reason is the search order, which prefers OpenResty. IsCurrent means that the binary was chosen only because it is already in use.
 		found nginxproc.Installation
 		want  []string
 	}{

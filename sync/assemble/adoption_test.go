@@ -184,8 +184,8 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 }
 
 // A chain is a Middleware that includes other Middlewares. The chain shop/all contains shop/zip, the chain edge/inner, and shop/missing,
-// which does not exist yet. The inner chain contains edge/vpn, and refers back to shop/all. Changing the access rules anywhere in the
-// chains must close the route.
+// which does not exist yet. The inner chain contains edge/vpn, and refers back to shop/all. Two entries replace shop/all, each with one
+// policy. Changing the access rules anywhere in the chains must close the route.
 func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"shop/all", "chain: {middlewares: [{name: zip}, {name: inner, namespace: edge}, {name: missing}]}")
@@ -209,7 +209,8 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a.Spec(middleware+"shop/missing", officeOnly)
 	a.expectRoutes("web/=closed")
 
-	// Traefik is uninstalled, and its Middlewares disappear one by one. The route must be open after each deletion.
+	// Traefik is uninstalled, and its Middlewares disappear one by one. The first deletion restores the original access rules, which opens the
+	// route. It must stay open after each later deletion.
 	for _, name := range []string{"shop/missing", "edge/vpn", "shop/zip", "shop/all", "edge/inner"} {
 		a.Put(middleware+name, nil)
 		a.expectRoutes(open)
@@ -257,8 +258,8 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "SecurityPolicy/shop/login"))
 	a.expectRoutes("web/admin=closed", "web/=", "other/=")
 
-	// The suggested entry targets the rule "admin". Then the SecurityPolicy gets a second target, which the entry lacks, so that route closes.
-	// The change of the CORS settings is harmless.
+	// The suggested entry targets the rule "admin", and opens it. Then the SecurityPolicy gets a second target, the HTTPRoute "other". The
+	// entry does not list that route, so it closes. The CORS settings change too, but they are no access rules, so "admin" stays open.
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	applySecurityPolicy(admin+", {kind: HTTPRoute, name: other}", "cors: {maxAge: 1h}")
 	a.expectRoutes("web/admin=office", "web/=", "other/=closed")
@@ -297,7 +298,9 @@ func TestReplacingAKongPluginOnAService(t *testing.T) {
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	a.expectRoutes("ingress/=office", "route/=office")
 
-	const local = "KongPlugin.configuration.konghq.com shop/auth" // takes precedence over the KongClusterPlugin
+	// A KongPlugin in the namespace takes precedence over the KongClusterPlugin of the same name. So it changes the access rules, just as the
+	// edit of the KongClusterPlugin below does.
+	const local = "KongPlugin.configuration.konghq.com shop/auth"
 	a.Apply(local, "plugin: basic-auth")
 	a.expectRoutes("ingress/=closed", "route/=closed")
 	a.Put(local, nil)
@@ -384,7 +387,8 @@ func TestAnAdoptedClass(t *testing.T) {
 	a.Spec(middleware+"edge/sso", "basicAuth: {secret: users}")
 	a.expectRoutes("public/=closed", "private/=closed")
 
-	// The admission webhook must not reject an Ingress that the old controller can serve.
+	// headgate would close the next Ingress, because it cannot enforce HAProxy's allow-list. But the old controller can serve it, so the
+	// admission webhook must only warn.
 	webhook := admission.New(admission.Config{Options: a.Options})
 	state := admission.State{Objects: a.Snapshot, LiveBuild: a.Build()}
 	webhook.Sync(t.Context(), state, composetest.Now())

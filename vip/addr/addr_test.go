@@ -471,8 +471,8 @@ func TestExternalChangesAreSignalled(t *testing.T) {
 	longer := onEth0(vip4)
 	longer.Lifetime = time.Minute
 	h.apply(longer, onEth0(vip6))
-	// This removes vip6. The test must not add it again yet, because the Set might then mistake the pending event of this removal for an
-	// external change. In production, that would only cause an extra Apply, but it would fail this test.
+	// This removes vip6. Do not add it again before the check below: the kernel's event for this removal could arrive after that, and look
+	// like an external change. In production, that would only cause an extra Apply, but it would fail this test.
 	h.apply(longer)
 	// Events arrive in order, so once this removal is signalled, the Set has handled all earlier events.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
@@ -513,8 +513,8 @@ func TestUnrelatedChangesAreNotSignalled(t *testing.T) {
 	h.apply(onEth0(vip4))
 	h.RemoveAddress(t, iface, host4)
 	waitForChange("the host lost an address that VIPs may need")
-	// A new address and a new interface must cause no signal. Events arrive in order, so the signal for the deleted VIP shows that the Set
-	// has seen both.
+	// A new address and a new interface must cause no signal. To know when the Set has seen both, delete the VIP afterwards and wait for that
+	// one signal. Events arrive in order.
 	h.AddAddress(t, iface, host4)
 	netns.Veth(t, netns.End{Namespace: h.Namespace, Interface: "other0"}, netns.End{Namespace: netns.New(t), Interface: "x"})
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
@@ -776,8 +776,9 @@ func TestSysctlsRejectInvalidInterfaceNames(t *testing.T) {
 // The kernel acknowledges a new IPv6 address before it accepts packets for it. Apply must wait for the local route, because its caller
 // announces the address right away.
 //
-// In the second pass, the loopback interface already has the addresses. That is also the case while connections drain after a VIP has
-// moved. Apply must still wait for the local route of eth0, because eth0 receives no neighbour solicitations for an address before that.
+// In the second pass, the loopback interface already has the addresses, as it does while connections drain after a VIP has moved. Each
+// address then has a local route from the start, through lo. Apply must still wait for the one through eth0, because eth0 receives no
+// neighbour solicitations for the address before that.
 func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds, count = 20, 50

@@ -20,9 +20,13 @@ import (
 	"headgate/vip/drain"
 )
 
-// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. The hosts that may have connections form a ring,
-// and each of them forwards the packets of unknown connections to the next one. Hosts are identified by their index, and host 0 owns the
-// VIP at the start.
+// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. Hosts are identified by their index, and host 0
+// owns the VIP at the start. After a move, the former owner "keeps" the VIP: it puts the address on its loopback, so that its connections
+// go on. The owner and the hosts that keep the VIP form a ring. Each of them forwards the packets of unknown connections to the next one.
+//
+// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. So it
+// processes the packet, and also sends a marked "copy" around the ring. A host gets the nftables rules that recognize the mark when it
+// begins to keep the VIP. Without them, it would respond to a copy with a reset.
 //
 // The embedded lab is a LAN with a client. An edge is a gateway host with the Drainer under test, and its mustDo runs a function in the
 // host's network namespace. A flow is a TCP connection from the client to the VIP, and flow.server names the host that accepted it.
@@ -32,8 +36,8 @@ type hostRing struct {
 	hosts      []*edge
 	addresses  []netip.Addr // by host: its own address
 	owner      int
-	keepsVIP   []bool // by host: whether it keeps the VIP on its loopback for old connections
-	takeoverID uint32 // numbers the moves; the owner records its new connections under this number
+	keepsVIP   []bool // by host
+	takeoverID uint32 // numbers the moves; the owner tags new connections with it, and so knows that they are its own
 
 	previousOwner int
 	duringMove    func() // called during a move, while two hosts have the VIP
@@ -61,9 +65,7 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 func (r *hostRing) configureForwarding(host int) {
 	r.t.Helper()
 	var ring []int
-	// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. With
-	// Copies, it processes the packet, and also sends a marked copy around the ring. That is safe only if all other hosts own or keep the VIP.
-	// Any other host would not recognize the mark, and would respond to the copy with a reset.
+	// Copies are allowed only if every host in the ring owns or keeps the VIP, because any other host would respond with a reset.
 	copiesAllowed := true
 	for i := range r.hosts {
 		ownsOrKeepsVIP := i == r.owner || r.keepsVIP[i]
@@ -110,8 +112,9 @@ func (r *hostRing) moveTo(host int) {
 // A host that has closed a connection first keeps its socket in TIME_WAIT for a minute. A busy client may reuse the same port in that
 // time, for a connection to another host. The stale socket must not swallow that connection's packets.
 //
-// Each path lists the hosts to which the VIP moves. The connection under test is opened just before the last move. Each earlier owner
-// is left with a TIME_WAIT socket for the same client port.
+// Each path lists the hosts to which the VIP moves, starting from host 0. All connections use the same client port. Before each move but
+// the last, the owner is left with a TIME_WAIT socket. Before the last move, the client opens the connection under test. For example, with
+// the path {1, 0}, that connection is on host 1, and its packets then arrive at host 0, which has the stale socket.
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
@@ -141,7 +144,9 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 }
 
 // A reused client port must also work if the other host runs an older release, which does not recognize copies and resets unknown
-// connections. Here the VIP moves from l.oldOwner (named "old") to l.newOwner (named "fresh"), which plays the older release, and back.
+// connections. The VIP moves there and back, so do not go by the fields' names:
+//   - l.oldOwner, the server "old", runs the current release. It owns the VIP at the start and at the end.
+//   - l.newOwner, the server "fresh", plays the older release. The test never uses its Drainer.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -150,12 +155,12 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.newOwner.startServer()
 		l.oldOwner.addVIP(n.vip)
 		l.leaveTimeWait(clientPort)
-		l.newOwner.addVIP(n.vip) // this host gets no nftables table
+		l.newOwner.addVIP(n.vip)
 		l.newOwner.announce(n.vip)
 		l.oldOwner.keepVIP(drainTime)
 		l.oldOwner.removeVIP(n.vip)
 		reusedFlow := l.dialWhenPortIsFree(clientPort)
-		// Move the VIP back. The other host keeps it on its loopback without a Drainer, so it has no rules that recognize copies.
+		// Move the VIP back, without allowing copies. The older release keeps the VIP by simply adding it to its loopback.
 		l.oldOwner.mustDo(func() error {
 			return l.oldOwner.drainer.ForwardInRing([]netip.Addr{n.vip}, n.newOwner.Addr(), drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
 		})
@@ -225,7 +230,8 @@ func TestCopiesToANewProcess(t *testing.T) {
 		old.flushRuleset()
 		old.drainer.Close()
 		old.drainer = old.newDrainer()
-		// Without a takeover ID, the owner does not record its new connections. It then sends copies of their handshakes to the old host.
+		// The owner normally knows its new connections by the takeover ID. Turn that off, so that it sends copies of their handshakes to the old
+		// host.
 		r.takeoverID = 0
 		r.configureForwarding(r.owner)
 		for _, f := range r.openFlows(20) {
@@ -321,7 +327,8 @@ func TestHandshakesWithCookies(t *testing.T) {
 	})
 }
 
-// A new process must adopt the table of an older release, whose map values have no hop limits.
+// A new process must adopt the nftables table that an older release has left, whose map values have no hop limits. Sweep reads the table at
+// startup. A later move must work with it.
 func TestATableOfAnEarlierVersion(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)

@@ -275,8 +275,8 @@ func TestConflicts(t *testing.T) {
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
 
-	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
-	// single announcement of the second VIP is sent before the flood.
+	// The rival announces the second address once, and then the VIP 500 times. Nobody reads the channel of conflicts meanwhile, and that must
+	// not block the link. The single announcement goes first, because the kernel might drop it during the flood.
 	if err := rivalLink.Announce(second); err != nil {
 		t.Fatal(err)
 	}
@@ -314,7 +314,7 @@ func (l *lab) awaitDelivery(link, rivalLink *ndp.Link) {
 			}
 		}
 	}()
-	// A probe takes an announcement of the address as its answer, so it succeeds once the marker has arrived.
+	// Probe treats another host's announcement of the address as a reply. So it finds an owner once link has seen the marker.
 	netns.Eventually(l.t, waitTimeout, "the marker is heard", func() bool {
 		_, found, err := link.Probe(ctx, marker)
 		return found && err == nil
@@ -473,8 +473,8 @@ func TestAnnouncementsOnOtherInterfacesAreIgnored(t *testing.T) {
 	for range 20 {
 		announce(t, linkOnOtherLAN)
 	}
-	// The marker of awaitDelivery arrives after those announcements, so they have been processed when it returns. Nobody announces the second
-	// address.
+	// Those announcements have been processed when awaitDelivery returns, because its own packets arrive after them. The link also watches a
+	// second address, which nobody announces.
 	second := netip.MustParseAddr("2001:db8::11")
 	link.Watch([]netip.Addr{vip, second})
 	l.awaitDelivery(link, rivalLink)

@@ -124,8 +124,8 @@ func TestAllHealthyHostsAnnounce(t *testing.T) {
 	}
 }
 
-// A host restarts. It must keep running until routers have processed its withdrawal. Afterwards it must tell the other hosts that it
-// is joining before it announces the VIP, so that they can prepare for redistributed connections.
+// A host restarts. Its old process must keep running until the routers have processed its withdrawal. Its new process must tell the other
+// hosts that it is joining before it announces the VIP, so that they can prepare for redistributed connections.
 func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	sim := startBGPGroup(t, 3, newVIP("198.51.100.1", withMode(ByAll)))
 	h := sim.hosts[0]
@@ -157,6 +157,7 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(mode)))
 		a, b := sim.hosts[0], sim.hosts[1]
+		// Drain both hosts. The VIP must stay announced all the same, which wantNoOutage checks at the end.
 		a.drain()
 		b.drain()
 		sim.run(time.Second)
@@ -205,8 +206,8 @@ func TestHostWithoutASessionIsNotReliedOn(t *testing.T) {
 	}
 }
 
-// If all proxies hang, the VIP stays announced, because they may only be busy. If all are dead, only the address that the kernel
-// serves by itself stays announced.
+// The VIP has two addresses. `web` needs the proxy, and the kernel forwards the traffic of `kernelServed` by itself. If all proxies hang,
+// both stay announced, because the proxies may only be busy. If all proxies are dead, only `kernelServed` stays announced.
 func TestProxiesThatCannotServe(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		v := newVIP("198.51.100.1", withMode(mode))
@@ -233,8 +234,9 @@ func TestProxiesThatCannotServe(t *testing.T) {
 	}
 }
 
-// During a graceful restart, routers keep a host's routes, and then drop any route that its first announcement lacks. So that
-// announcement must contain the VIP, even if the session is not up yet.
+// During a graceful restart, routers keep a host's routes. They then drop any route that the first announcement of the new process lacks.
+// So a host without partners must stop without withdrawing the VIP, and its first announcement must contain the VIP, even if the session is
+// not up yet.
 func TestLoneHostRestartsWithItsRoutes(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
 		sim := startBGPGroup(t, 1, newVIP("198.51.100.1", withMode(mode)))
@@ -267,7 +269,8 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	if !sim.announcedBy(sim.hosts[1])() {
 		sim.fail("want only the BGP host to announce the address")
 	}
-	// A host gives its addresses the long lifetime only if no other host could take them over.
+	// An address normally expires quickly in the kernel, so that another host can take it over. The BGP host cannot take this one over, so the
+	// ARP host must give it the long lifetime.
 	if sim.hosts[0].machine.appliedLifetime != sim.timing.LongLifetime {
 		sim.fail("a host that cannot take the VIP over counts as one that can")
 	}

@@ -9,8 +9,8 @@ import (
 	"headgate/vip/grade"
 )
 
-// These tests simulate hosts that share a virtual IP (VIP), and check how their health moves it. A "fact" is a fault that lowers a
-// host's health grade from current (healthy) to impaired, stale or down:
+// These tests simulate hosts that share a virtual IP (VIP), and check how their health moves it. A host's health grade is, from best to
+// worst, current (healthy), impaired, stale or down. A fault, which the code calls a grade.Fact, lowers the grade:
 //
 //   - DiskUnwritable (the disk is full) makes it impaired.
 //   - SourceUnreadable (the cluster cannot be read), Starting and NoDaemon make it stale.
@@ -119,13 +119,13 @@ func TestGradeOverridesPreemptSettings(t *testing.T) {
 // An outage of the API server makes all hosts stale. They notice its beginning and its end at different times.
 func TestCommonFaultMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, ungraded := range [][]int{nil, {0}, {1}, {2}, {0, 1}} {
-			for firstToNotice := range 3 {
+		for _, ungraded := range [][]int{nil, {0}, {1}, {2}, {0, 1}} { // the indexes of the hosts that run release 0.3
+			for rotation := range 3 {
 				sim := startGradedGroup(t, 3, v, ungraded...)
 				for i, h := range sim.hosts {
-					// The three hosts notice the outage after 0, 2.25 and 4.5 s, in an order that changes with each round of the enclosing loop. They
-					// recover in reverse order.
-					delay := time.Duration((firstToNotice+i)%3) * 2250 * time.Millisecond
+					// The three hosts notice the outage after 0, 2.25 and 4.5 s, and recover in reverse order. The variable rotation changes which host is
+					// first.
+					delay := time.Duration((rotation+i)%3) * 2250 * time.Millisecond
 					sim.after(delay, func() { h.setFaults(grade.SourceUnreadable) })
 					sim.after(20*time.Second-delay, func() { h.setFaults() })
 				}
@@ -193,7 +193,8 @@ func TestBootingHostsServeIfNobodyElseCan(t *testing.T) {
 	})
 }
 
-// A host that is still preparing, for example by opening a port, keeps the VIPs that it has, but takes none back.
+// A host that is still preparing, for example by opening a port, keeps the VIPs that it has. But once it has given them away, here by a
+// drain, it takes none back until it is prepared.
 func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
@@ -210,8 +211,9 @@ func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 	})
 }
 
-// A fault of 4 s is too short to move the VIP. After a longer fault, the host waits 10 s before it takes the VIP back, and 20 s after
-// the next fault. So a host that stays healthy for only 15 s at a time gets the VIP back only once.
+// A fault of 4 s is too short to move the VIP, but a fault of 8 s moves it. After its first such fault, the host waits 10 s before it takes
+// the VIP back. After the second, it waits 20 s. The test's host stays healthy for only 15 s at a time, so it gets the VIP back once, and
+// loses it twice.
 func TestFlappingFaultIsDamped(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
@@ -277,6 +279,7 @@ func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
 	sim.runUntil("only the current host announces", 6*time.Second, sim.servedBy(sim.hosts[0]))
 }
 
+// NodesUnreachable is the only fault that release 0.3 knows. It must move the VIP from an old host to a new one, and the other way round.
 func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		// One of the two hosts runs release 0.3: first the host with the index 0, and then the other one.

@@ -129,8 +129,9 @@ func TestStartAllAtOnce(t *testing.T) {
 			h.start()
 		}
 		took := sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
-		starts := hosts * 2 // each host moves both VIPs from Init to Backup; then each VIP becomes Active once
+		starts := hosts * 2 // each host moves both VIPs from Init to Backup
 		sim.run(30 * time.Second)
+		// Two more transitions are expected, because each of the two VIPs becomes Active on one host.
 		if sim.transitions != starts+2 {
 			sim.fail("%d transitions of %d hosts, want %d", sim.transitions, hosts, starts+2)
 		}
@@ -330,7 +331,7 @@ func TestReleaseWithNobodyElse(t *testing.T) {
 		sim.fail("not released")
 	}
 	sim.wantStable(time.Minute)
-	h.machine.undrain()
+	h.machine.undrain() // also ends the release, so the host may take the VIP again
 	h.step()
 	sim.runUntil("owned again", time.Second, sim.oneOwnerEach)
 }
@@ -352,7 +353,8 @@ func TestPreferredReturns(t *testing.T) {
 			sim.runUntil("moved", time.Second, sim.ownedBy(sim.hostAfter(best)))
 			best.machine.draining = false
 			best.step()
-			// The delay of 5 s counts from when the host became ready, about 2 s ago. A drained host stays ready.
+			// The preemption delay of 5 s counts from when the host became ready, and a drain does not restart it. The group started about 2 s ago,
+			// so the delay has not passed after 2 s more, but has after another 5 s.
 			sim.run(2 * time.Second)
 			sim.wantOwner(sim.hostAfter(best))
 			sim.run(5 * time.Second)
@@ -401,9 +403,9 @@ func TestHostDies(t *testing.T) {
 	}
 }
 
-// A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to the killed host, while
-// the owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host. The
-// map's value is the delay until the killed speaker starts again.
+// The best-ranked host restarts and takes its VIP back. Its speaker is killed after its gratuitous ARP, but before its next heartbeat. So
+// clients send to the killed host, while the current owner knows nothing of the takeover. The owner must win the clients back before the
+// address expires on the killed host. The map's value is the delay until the killed speaker starts again.
 func TestSuccessorIsKilledDuringHandover(t *testing.T) {
 	for name, restart := range map[string]time.Duration{
 		"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour,
@@ -703,8 +705,8 @@ func TestLeavingWithoutProxy(t *testing.T) {
 	}
 }
 
-// A speaker restarts while all proxies are dead. It adopts its address only if it hears from the other host, because otherwise that
-// host might be able to serve.
+// The owner's speaker restarts while all proxies are dead. If it hears from the other host, it knows that no host is better, and adopts its
+// address. If the other host is silent, that host might be able to serve, so the speaker does not keep the address.
 func TestRestartWithoutProxy(t *testing.T) {
 	for _, heard := range []bool{true, false} {
 		want := 0 // the expected number of holders
@@ -744,7 +746,7 @@ func TestLongPauseMovesTheVIP(t *testing.T) {
 	if gap := sim.longestOutage["192.0.2.10"]; gap > 500*time.Millisecond {
 		t.Errorf("nobody served for %s", gap)
 	}
-	old.resume(0) // the argument matters only after a freeze
+	old.resume(0) // the argument is the start of a freeze of the whole host, and is ignored after a pause
 	sim.run(100 * time.Millisecond)
 	if !sim.ownedBy(other)() {
 		sim.fail("owners %v", sim.owners(sim.vips[0]))
@@ -807,8 +809,8 @@ func TestForgedAnnouncements(t *testing.T) {
 	for range 100 {
 		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
 		before := sim.now
-		// A forgery arrives every 110 ms. Before the next one, the owner must have responded. That is so if no response is still scheduled
-		// (defendAt), and the owner's last announcement is less than 150 ms old.
+		// A forgery arrives every 110 ms, and the owner must respond before the next one. It has responded if no announcement is still scheduled
+		// (defendAt), and its last one is less than 150 ms old.
 		sim.runUntil("answered", 110*time.Millisecond, func() bool {
 			return state.defendAt.IsZero() && state.lastAnnounced.After(old.clock().Add(-150*time.Millisecond))
 		})

@@ -95,8 +95,8 @@ func faults() []fault {
 			h.freeze()
 			sim.after(sim.randomDuration(10*time.Millisecond, 5*time.Second), func() { h.resume(begin) })
 		}},
-		// heartbeatsTo and l2To say which hosts a host can reach. The first two cuts block only heartbeats. The other cuts block the layer 2
-		// network, and so all traffic, including ARP.
+		// The next five faults cut the network. Clearing heartbeatsTo[i] blocks only a host's heartbeats to host i. Clearing l2To[i] blocks all
+		// its traffic to that host, including ARP.
 		{"cut sessions", func(_ *simulation, h, other *simHost) {
 			h.heartbeatsTo[other.index], other.heartbeatsTo[h.index] = false, false
 		}},
@@ -208,8 +208,9 @@ func (s *simulation) wantRecovery() {
 	}
 }
 
-// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the host that wins an election
-// among healthy hosts, unless preemption is off, or the administrator has moved the VIP and so pinned it to its owner.
+// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must also be the best-ranked host, which
+// would win an election if all hosts were healthy. That is not required if preemption is off, or if the administrator has moved the VIP and
+// so pinned it to its owner.
 func (s *simulation) isConverged() bool {
 	for _, v := range s.vips {
 		owners := s.owners(v)
@@ -346,7 +347,8 @@ func TestEveryPairOfFaults(t *testing.T) {
 					// The formula for the variant only serves to spread the variants over the pairs.
 					isSampled := (i+j)%3 == 0 && variant == (i*7+j)%variants
 					if runAll || isSampled {
-						// The eight variants of a pair get consecutive seeds, which cover all values of the lowest three bits.
+						// The eight variants of a pair get consecutive seeds. runFaultPair reads the variant from the seed's lowest three bits, so all eight
+						// occur, although not necessarily in the order of `variant`.
 						uniqueSeed := uint64(i*1000 + j*10 + variant)
 						runFaultPair(t, uniqueSeed, firstFault, secondFault)
 					}

@@ -22,8 +22,9 @@ import (
 // handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
 const handoverDeadline = 15 * time.Second
 
-// servesWorseThan compares what two hosts really serve, not what they report. A change that e has missed counts once the other host has had
-// it for longer than lag. Hosts of release 0.4 are exempt, because they do not report their state.
+// servesWorseThan reports whether e serves worse than the other host. It compares what they really serve, not what they report. If e lacks
+// a change, that counts only once the other host has had the change for longer than lag. The result is false if either host runs release
+// 0.4, which does not report its state.
 func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	switch {
 	case e.runsRelease04 || other.runsRelease04:
@@ -31,7 +32,7 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	case e.misconfigured || other.misconfigured: // a misconfigured host serves another cluster, outdated traffic weights or no routes
 		return !other.misconfigured
 	case other.hasFault(grade.NodesUnreachable) && !e.hasFault(grade.NodesUnreachable) && e.probesNodes():
-		return false // an outdated state is better than being unable to reach the pods
+		return false // The other host cannot reach the pods, and e can. That makes e better even if its state is outdated.
 	}
 	if e.version >= other.version {
 		return false
@@ -61,14 +62,15 @@ func (e *edgeHost) checkMove(t Transition) {
 			s.fail("%s takes traffic from %s, which serves better", e.name, other.name)
 		}
 	}
+	// A host that leaves the VIP needs at least one remaining owner that serves as well as it does.
 	asGood := func(other *edgeHost) bool { return !other.servesWorseThan(e, usualLag) }
 	if t.To == Backup && !e.machines[mainGroup].draining && !slices.ContainsFunc(others, asGood) {
 		s.fail("%s leaves the VIP to hosts that serve worse", e.name)
 	}
 }
 
-// checkSettled checks the group after it has had time to settle. A host that serves the VIP must not be worse than the hosts that the
-// control group has chosen, nor than any other running host.
+// checkSettled checks each owner of the VIP in mainGroup, after the hosts have had time to settle. No other running host may serve better
+// than such an owner. If even all owners in controlGroup serve better, the failure says so, because moving by grade has then done harm.
 func (s *site) checkSettled() {
 	servingCount := len(s.vipOwners(mainGroup))
 	if servingCount == 0 {
@@ -80,7 +82,8 @@ func (s *site) checkSettled() {
 	for _, e := range s.vipOwners(mainGroup) {
 		// isBetter reports whether the other host would serve better than e.
 		isBetter := func(other *edgeHost) bool {
-			// If the host with the newer state lacks installed files, each host is better in one respect, so the VIP may stay.
+			// If only the other host lacks installed files, a newer state does not make it better: each host then has one flaw, and the VIP may
+			// stay. It is still better than a misconfigured host.
 			onlyOtherLacksFiles := other.hasFault(grade.FilesMissing) && !e.hasFault(grade.FilesMissing)
 			if onlyOtherLacksFiles && !e.misconfigured {
 				return false
@@ -188,7 +191,7 @@ var stateFaults = []stateFault{
 	{"boots with old shares", afterReboot(func(e *edgeHost) { e.oldShares = true })},
 	{"is reinstalled without routes", afterReboot(func(e *edgeHost) {
 		e.empty = true
-		e.tracker = nil // The tracker compares the host's state with the other hosts' states. A new disk has none of its saved memory.
+		e.tracker = nil // The disk is new, so the tracker's saved memory of earlier states is lost.
 	})},
 }
 
@@ -290,10 +293,11 @@ func TestSlowAPIServerMovesNothing(t *testing.T) {
 	})
 }
 
-// A fault that both hosts share moves nothing. If only the owner loses the API server, but misses no change, it hands over after 120 s.
+// Both hosts lose a second, standby cluster, which must move nothing. Then only the owner also loses the main cluster's API server. The
+// cluster does not change, so the owner misses nothing, and hands over only after 120 s.
 func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 	inEachSite(t, func(s *site, first, second *edgeHost) {
-		first.noStandby, second.noStandby = true, true // Neither can read a second, standby cluster.
+		first.noStandby, second.noStandby = true, true
 		s.run(300)
 		first.noSource = true
 		s.run(119)

@@ -1,9 +1,9 @@
 package speaker
 
 // This file simulates edge hosts that read a changing Kubernetes cluster and share a virtual IP (VIP). It tracks which version of the
-// cluster each host serves, so that tests can check that the VIP goes to the best host. It runs the real served.Tracker, which
-// compares the hosts' versions, and the real VIP state machine. To cover minutes quickly, it has a perfect network and steps of one
-// second. world_test.go simulates the network and the kernel instead.
+// cluster each host serves, so that tests can check that the VIP goes to the best host. Each host runs two real parts: a served.Tracker,
+// which compares the host's version with those of the other hosts, and the VIP state machine. To cover minutes quickly, the simulation has
+// a perfect network and steps of one second. Faults of the network and the kernel are simulated in world_test.go.
 //
 // In each step, the hosts read the cluster, exchange reports about their versions, assess their own health and elect the VIP's owner. A
 // host's grade is its level of health. Each observed problem (a grade.Fact), such as a full disk, can lower it. There is only one VIP, so a
@@ -23,11 +23,11 @@ import (
 	"headgate/vip/served"
 )
 
-// Each host runs two state machines with the same inputs, which take part in two separate elections, called groups. These are their indexes
-// in edgeHost.machines.
+// The simulation holds two separate elections for the VIP, called groups, so that a test can compare their results. Each host has one state
+// machine for each group, and gives both the same inputs. These constants are the indexes in edgeHost.machines.
 const (
 	mainGroup    = iota // moves the VIP to healthier hosts
-	controlGroup        // has those moves turned off (vip.moveByGrade), as a baseline
+	controlGroup        // ignores the grades, as with `vip.moveByGrade: false`; it is the baseline, as in an experiment
 )
 
 // site is a cluster and its edge hosts.
@@ -205,7 +205,8 @@ func (e *edgeHost) updateHealth(group int) bool {
 	}
 	m.loadedConfig = e.fitness.LoadedConfig
 	state := m.vipStates[0]
-	// A host that should not get the VIP may publish the lowest priority, which is the only signal that older releases understand.
+	// Older releases ignore the grade. To keep such a host from handing the VIP to this one, the machine may publish the lowest priority. A
+	// change of that priority is news.
 	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
 		state.priorityLowered = lowered
 		return true
@@ -213,7 +214,8 @@ func (e *edgeHost) updateHealth(group int) bool {
 	if newGrade || last == nil {
 		return true
 	}
-	// HoldsBack tells the others that the host takes no VIP from an equally healthy host, for example just after it has recovered.
+	// Compare the rest with the last published message. HoldsBack tells the others that the host takes no VIP from an equally healthy host,
+	// for example just after it has recovered.
 	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.draining
 }
 
@@ -335,10 +337,11 @@ func (e *edgeHost) readCluster() {
 			e.serveVersion(e.version + 1)
 		}
 	}
-	// Each source of objects is identified by one bit. ListedAt is the time as of which the host has read all of that source.
+	// Tell the tracker what the host serves, and how well it reads each cluster. Bit identifies the cluster, and ListedAt is the start of its
+	// last complete listing.
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
 		{Bit: served.MainSourceBit, Failing: e.noSource || e.slowReadyz, ListedAt: e.lastListStart}, // the main cluster
-		{Bit: 2, Failing: e.noStandby, ListedAt: e.lastListStart},                                   // the standby cluster
+		{Bit: 2, Failing: e.noStandby, ListedAt: e.lastListStart},                                   // the second cluster, a standby
 	}})
 	if e.tracker.StartListing(s.now) { // the tracker suspects that the host is behind, and asks for a new listing
 		e.pendingListStart = s.now
@@ -352,8 +355,9 @@ func (e *edgeHost) serveVersion(version int) {
 	for len(e.appliedAt) <= version {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
-	// Sums holds the checksums of the served objects. They can be compared only between states with the same Scope. Shares stands for the
-	// weights that split traffic between clusters, and SharesRevision counts their changes.
+	// A correctly configured host has this state. Sums holds the checksums of the served objects. The tracker compares Sums only between
+	// states with the same Scope, so a host that reads other objects gets another Scope below. Shares stands for the weights that split
+	// traffic between clusters, and SharesRevision counts their changes.
 	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", SharesRevision: 2}
 	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {
@@ -380,7 +384,8 @@ func (e *edgeHost) exchangeReports() {
 			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.tracker.Report())
 		}
 	}
-	e.tracker.SkipCheck() // stop waiting for a first report, in case no other host could send one
+	// A new tracker waits for a first report from another host. End that wait, because all others may be off or run release 0.4.
+	e.tracker.SkipCheck()
 }
 
 // assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would.

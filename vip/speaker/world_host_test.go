@@ -80,7 +80,8 @@ func (h *simHost) vipState(v VIP) *vipState {
 	panic("no VIP " + v.Name)
 }
 
-// clock is the host's own monotonic clock. It is based on kernelNow, which is the simulated time minus frozenFor.
+// clock returns the time on the host's own monotonic clock, which has its own offset and drift. kernelNow is the simulated time without the
+// periods in which the host was frozen.
 func (h *simHost) clock() time.Time {
 	elapsed := time.Duration(float64(h.kernelNow()) * h.clockRate)
 	return time.Unix(0, 0).Add(h.clockOffset + elapsed)
@@ -156,7 +157,7 @@ func (h *simHost) step() {
 	jitter := h.sim.randomDuration(0, 2*time.Millisecond)
 	wait := time.Duration(float64(waitOnOwnClock)/h.clockRate) + jitter
 	boot := h.boot
-	// after returns the ID of the new timer. The timer does nothing if a later step has replaced it, or if its process has ended.
+	// sim.after returns the ID of the new timer. The timer does nothing if a later step has replaced it, or if its process has ended.
 	var newTimerID uint64
 	newTimerID = h.sim.after(max(wait, time.Microsecond), func() {
 		if h.timerID == newTimerID && h.boot == boot && h.running() {
@@ -197,7 +198,8 @@ func (h *simHost) kill() {
 	h.machine = nil
 	h.paused = false
 	h.state = nil
-	// Notify each host that can exchange heartbeats with this one. A frozen host cannot refuse a connection, so nobody notices its crash.
+	// Hosts learn of a crash when this host's kernel refuses their heartbeat connection. So notify each host that can exchange heartbeats with
+	// this one. A frozen kernel refuses nothing, so nobody notices a crash during a freeze.
 	for _, other := range h.sim.hosts {
 		if other == h || h.isFrozen {
 			continue

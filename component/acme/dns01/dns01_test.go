@@ -144,8 +144,8 @@ func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 
 var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "shop.example.com"}, KeyAuthorization: "token.thumbprint"}
 
-// The Solver's method Present adds the TXT record, and Wait waits for it to reach the name servers. If the record does not arrive in time,
-// the order continues with a warning.
+// The Solver's method Present adds the TXT record, and Wait waits until every name server that responds has it. If no name server responds,
+// Wait asks the resolver instead. If the record does not arrive in time, the order continues with a warning.
 func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	const always = 1 << 30 // more queries than any test sends
 	type delays = map[string]time.Duration
@@ -171,7 +171,7 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 			dns: &fakeDNS{delays: delays{primary: 50 * time.Minute}}, wantWait: 50 * time.Minute,
 			settings: config.ACMEDNS{PropagationTimeout: config.Duration(time.Hour)},
 		},
-		// This host sees an internal view of the zone, so it waits for the whole default timeout.
+		// This host queries an internal copy of the zone, in which the record never appears. So it waits for the whole default timeout.
 		"split horizon": {
 			dns: &fakeDNS{delays: delays{primary: never, secondary: never, resolver: never}}, wantWait: 3 * time.Minute,
 			wantWarning: "after 3m0s, the name server ns2.example.com. did not have the record",
@@ -206,8 +206,8 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	}
 }
 
-// The Solver follows a CNAME at the challenge name. If a wildcard CNAME leads to a name that the provider cannot write, the Solver
-// uses the challenge name itself.
+// If the challenge name has a CNAME, the Solver writes the record at the CNAME's target. A CNAME that comes from a wildcard leaves a second
+// choice, because a record at the challenge name itself overrides the wildcard. The Solver uses that name if it cannot write the target.
 func TestWhereTheRecordIsWritten(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
 	type aliases = map[string]string
@@ -241,7 +241,7 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 
 func TestPresentFails(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
-	// The keys are parts of the expected errors. The values are the CNAME records.
+	// The keys are parts of the expected errors. The values are the CNAME records. The provider may change only the zone other.test.
 	for want, aliases := range map[string]map[string]string{
 		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."},
 		"more than 8 CNAME records":                          {challengeName: challengeName},
@@ -254,8 +254,8 @@ func TestPresentFails(t *testing.T) {
 	}
 }
 
-// example.com and its wildcard have the same TXT record, and wiki has a CNAME to that record. Only shop has a record of its own.
-// slices.Compact therefore reduces the four record names to two.
+// example.com and *.example.com have the same challenge name, and the challenge name of wiki is a CNAME to it. So the first three hostnames
+// share one TXT record, and only shop has its own. slices.Compact removes the repeated names.
 func TestOrdersThatShareARecord(t *testing.T) {
 	f := &fakeDNS{aliases: map[string]string{"_acme-challenge.wiki.example.com.": "_acme-challenge.example.com."}}
 	solver, _ := f.solver(config.ACMEDNS{})

@@ -44,7 +44,8 @@ func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener) // the Gateway a/edge, with an HTTP listener
 	s.putRouteToApp("HTTPRoute", "")
-	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid" // The cases append a reason to noCA.
+	// The expected conditions. noCA ends with a colon, because each case appends its own reason for ResolvedRefs.
+	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
 	for _, c := range []struct{ validation, wantConditions string }{
 		{"hostname: app.example", invalid},
 		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
@@ -80,15 +81,17 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	} {
 		s.putTLSPolicy(tc.name, tc.section, "wellKnownCACertificates: System, hostname: "+tc.name)
 		s.expect(tc.name+" = edge "+tc.verdict, "p1 = edge ok")
-		// Each policy uses its own name as the hostname. Model.Shared holds the TLS settings in use.
+		// Each policy sets its own name as the hostname, so the server name in use reveals the winner. Model.Shared holds the TLS settings in
+		// use.
 		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != tc.winner {
 			t.Errorf("with %s, %s has not won", tc.name, tc.winner)
 		}
 	}
 }
 
-// a/app is an ExternalName alias for b/vault. The policy of b/vault applies whenever the external name certainly refers to that Service. In
-// the test, the policy of b/vault verifies the name vault.example, and the policy of the alias verifies app.example.
+// a/app is an ExternalName Service, an alias for b/vault. If its external name certainly refers to b/vault, the policy of b/vault applies,
+// even if the alias has a policy too. The verified hostname shows which policy applies: vault.example is that of b/vault, and app.example
+// that of the alias.
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -215,8 +218,11 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	}
 }
 
-// headgate does not support a policy for a Service in another namespace. Such a policy closes the Service for the routes and Gateways in
-// the policy's namespace, until the Service gets a policy in its own namespace.
+// headgate does not support a policy whose target is a Service in another namespace. But the policy's author expects TLS, so the traffic
+// from the policy's namespace to that Service fails closed. That is the traffic of the routes and Gateways in that namespace. It flows
+// again when the Service gets a policy in its own namespace.
+//
+// Here the Service is b/app. The route b/own serves it as the host b, and the route c/guest as the host c.
 func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
 	s := newScene(t)

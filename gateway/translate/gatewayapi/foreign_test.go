@@ -89,7 +89,8 @@ func closedRoutes(r *compose.Result) string {
 	return strings.Join(slices.Compact(closed), " ")
 }
 
-// expectClosed checks which routes are closed, both in an incremental and in a fresh build, and that a problem explains it.
+// expectClosed checks which routes are closed, both in an incremental and in a fresh build. If any route is closed, a problem must explain
+// it, and the problem's advice must be short enough for `headgate status`.
 func (s scene) expectClosed(want string) *compose.Result {
 	s.t.Helper()
 	r := s.Build()
@@ -103,9 +104,9 @@ func (s scene) expectClosed(want string) *compose.Result {
 		return isForeignError || p.Reason == problem.PolicyNotFound
 	})
 	for _, p := range r.Problems {
-		// `headgate status` cuts a line at 400 characters. The names of the object and of its field take up to 160 of them.
+		// `headgate status` cuts a line at 400 characters, of which the names of the object and of its field take up to 160. The advice must fit
+		// into the rest. Only the end of the message may be cut off: it starts at "; so does", and names the annotation that accepts the risk.
 		const maxAdviceLength = 400 - 160
-		// The end of the message, from "; so does", names the annotation that accepts the risk. Only that part may be cut off.
 		advice, _, _ := strings.Cut(p.Message, "; so does")
 		if p.Reason == problem.ForeignAccessControl && len(advice) > maxAdviceLength {
 			s.t.Errorf("headgate status would cut the advice of %q", p.Message)
@@ -123,8 +124,9 @@ const (
 	allOfApp  = "extra rpc shop shop/admin tcp tls udp"      // all routes that lead to the Service a/app
 )
 
-// Each case creates a policy, accepts its risk, withdraws that acceptance, and deletes the policy. wantClosed lists the routes that the
-// policy must close, in the format of closedRoutes. wantWarning is a text that the problems must contain.
+// Each case creates a foreign policy, accepts its risk with the annotation acceptRisk, removes that annotation, and deletes the policy.
+// wantClosed lists the routes that the policy must close, in the format of closedRoutes. wantWarning is a text that the problems must
+// contain. A policy without access control, for example one with only CORS settings, closes nothing and is reported to have "no effect".
 func TestForeignPolicies(t *testing.T) {
 	// The argument name may continue with further fields of the reference, as in "shop, sectionName: admin".
 	targetRef := func(kind, name string) string {
@@ -206,7 +208,8 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'add_header A b;'", ""},
 		{"HTTPRoute a/shop", nginx + "proxy-body-size: 1m", ""},
 		{"HTTPRoute a/shop", "headgate.io/deny-paths: /metrics", shop},
-		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop}, // The EdgePolicy "login" does not exist.
+		// acceptRisk covers only foreign access control. It does not open a route whose EdgePolicy, here "login", does not exist.
+		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop},
 		{"HTTPRoute a/shop", kongPlugins + ", " + acceptRisk, ""},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'true'", shop},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'false'", ""},
@@ -254,8 +257,8 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 	}
 }
 
-// A route cannot waive the foreign access control of its Gateway. The administrator can, with the setting IgnoreForeign. But that setting
-// does not open a route whose own EdgePolicy is missing.
+// The annotation acceptRisk on a route does not cover the foreign access control of its Gateway. The administrator's setting IgnoreForeign
+// does. But that setting does not open a route whose own EdgePolicy is missing, here a/tcp with the policy "base".
 func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s := newScene(t)
 	s.putWithMetadata("", "")
@@ -289,8 +292,8 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	}
 }
 
-// If a manifest has a mistake, the last good version of its object is served, and the broken version is attached to it as its Draft.
-// Foreign access control must close the routes even if only the draft has the annotation.
+// If a manifest file has a mistake, headgate serves the last good version of the object. The broken version is kept in that object's field
+// Draft. Foreign access control must close the routes even if only the broken version has the annotation.
 func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	for name, want := range map[string]string{
 		"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp,
@@ -345,6 +348,7 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		legacyPrefix + "whitelist-source-range: '0.0.0.0/0,::/0'":       "",
 		nginx + "whitelist-source-range: 198.51.100.0/24":               "",
 
+		// A foreign allow-list closes nothing if the Ingress has the same list in an annotation that headgate enforces.
 		legacyPrefix + "whitelist-source-range: 198.51.100.0/24, " + nginx + "allowlist-source-range: 198.51.100.0/24": "",
 	} {
 		t.Run(annotations, func(t *testing.T) {

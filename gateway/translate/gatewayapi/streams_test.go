@@ -34,7 +34,7 @@ func (s scene) expectStreams(want ...string) {
 	var got []string
 	for _, stream := range r.Model.Streams {
 		line := fmt.Sprint(stream.Address.Port(), " ", stream.Name)
-		if stream.ServerName != "" {
+		if stream.ServerName != "" { // ServerName is the first of ServerNames, so this is a TLS route
 			line += fmt.Sprint(" ", stream.ServerNames, stream.Certificates)
 		}
 		for _, b := range stream.Backends {
@@ -57,6 +57,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	const dns = "53 dns a/app/53#udp4=1"
 	// a/app has the weights 5+1. The missing Service (2) and b/app, which lacks a ReferenceGrant (1), are rejected.
 	s.expectStreams("53 old a/app/80#tcp4=6 =3", dns)
+	// The newer route is attached and has healthy conditions, but a problem reports that it does not get the port.
 	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
 	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service") // lets the TCPRoutes of namespace a use the Services of b
 	s.expectStreams("53 old a/app/80#tcp4=6 =2 b/app/80#tcp4=1", dns)
@@ -95,7 +96,8 @@ func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
 }
 
-// Each route has 4,096 names on four listeners. The fifth route exceeds the limit of namespace a, and namespace b is not affected.
+// Each route has 4,096 names on each of four listeners. Namespace a may have four such routes, the fourth of which is "last". Its fifth
+// route, "over", exceeds the limit. Namespace b is not affected.
 func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s := newScene(t)
 	var listeners, names []string
@@ -181,9 +183,11 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 		app      = "{name: app, port: PORT}"
 		other    = "{name: other, port: PORT}"
 		negative = "{name: other, port: PORT, weight: -1}"
-		// An edit that starts with moved has other parentRefs than the first version, because it names the listener.
+		// An edit that starts with this prefix "moves" the route: its parentRefs differ from the first version's, because they name the listener.
+		// A moved route falls back only if the invalid edit still lists the old backend.
 		moved = "parentRefs: [{name: edge, sectionName: KIND}], "
-		// Expected conditions of the route.
+		// Expected conditions of the route. A route that falls back is partly invalid if one of its new rules is valid. If none is, its condition
+		// is "Accepted:FallBack".
 		partly  = "PartiallyInvalid:UnsupportedValue"
 		refused = "!Accepted:UnsupportedValue"
 	)
@@ -245,8 +249,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 				check("after a restart", s.Build())
 				s.Put(route+" a/db", nil)
 				s.Build()
-				// Restart returns the state that is saved on disk. After the deletion, the last valid versions in that state (Kept) must be empty. The
-				// field Classless is about Ingresses, so it is copied into the expected value.
+				// Restart returns the state that is saved on disk. Its field Kept holds the last valid versions, and must no longer have the deleted
+				// route. Classless is about Ingresses, so the comparison ignores it by copying it into the expected value.
 				saved := s.Restart()
 				if !saved.Kept.Equal(snapshot.Kept{Classless: saved.Classless}) {
 					t.Errorf("%+v outlives its route", saved)

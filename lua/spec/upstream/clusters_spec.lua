@@ -16,8 +16,9 @@ local function digest(text)
     return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
 
---- Describe a cluster with `pods` peers. For the cluster "blue", their addresses are "blue:1", "blue:2" and so on. The weight is a number
--- or "standby". A standby cluster serves only when the other clusters fail.
+--- Describe a cluster with `pods` peers, in the form that the daemon pushes in the list `shares`. For the cluster "blue", the peers'
+-- addresses are "blue:1", "blue:2" and so on. The weight is a number or "standby". A standby cluster serves only when the other clusters
+-- fail.
 local function cluster(name, weight, pods)
     local share = { name = name, weight = tonumber(weight), standby = weight == "standby" }
     share.peers = {}
@@ -55,8 +56,8 @@ local function new_gateway(settings, random)
     function gateway.push(...)
         local shares = { ... }
         local pushed = setmetatable({ peers = {} }, { __index = settings })
-        -- Concatenate the peers of all clusters. `pods` is a parallel list. If a peer is a NodePort, its entry is the address of the pod
-        -- behind that NodePort. Otherwise, its entry is "".
+        -- Concatenate the peers of all clusters. pushed.pods has one entry for each peer, normally "". A test turns a cluster's peers into
+        -- NodePorts by setting the cluster's field `pods`. The entry is then the address of the pod behind that NodePort.
         for _, share in ipairs(shares) do
             for i, address in ipairs(share.peers) do
                 table.insert(pushed.peers, address)
@@ -107,7 +108,8 @@ local function new_gateway(settings, random)
 end
 
 local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } }
--- The kinds of sticky sessions. sameEndpoints makes the cookies compatible with those of ingress-nginx. clientIP binds a session to the
+-- The kinds of sticky sessions. A persistent cookie names a peer, so its session stays there while the peer exists. A balanced cookie holds
+-- a key that is hashed to a peer. sameEndpoints makes the cookies compatible with those of ingress-nginx. clientIP binds a session to the
 -- client's IP, and its value is the timeout in seconds.
 local STICKY = {
     ["a balanced cookie"] = { cookie = { name = "s", key = "secret" } },
@@ -150,7 +152,8 @@ describe("several clusters", function()
         assert.near(1000, moved, 200)
     end)
 
-    -- In panic mode, ejections are ignored, because more than half of a cluster's peers are ejected. The cluster then keeps its share.
+    -- If more than half of a cluster's peers are ejected, the cluster enters panic mode: it uses the ejected peers again, and so keeps its
+    -- 50% of the traffic.
     it("decide on panic mode for each cluster", function()
         local gateway = new_gateway({})
         gateway.push(cluster("blue", 50, 20), cluster("green", 50, 1))
@@ -203,7 +206,7 @@ describe("several clusters", function()
         -- Each peer takes one request at a time. Once blue's only peer is full, green gets all requests. Once green's peer is full too, no
         -- peer is picked. The standby must not take the excess requests.
         for i, expected in ipairs({ { green = 5 }, { none = 5 } }) do
-            local peer = runtime.ready[i]
+            local peer = runtime.ready[i] -- first blue's peer, then green's
             assert.is_true(runtime:enter(peer)) -- takes the peer's only slot
             assert.is_false(runtime:enter(peer))
             assert.same(expected, gateway.spread(5))
@@ -215,25 +218,28 @@ describe("several clusters", function()
         gateway.push(cluster("blue", 100, 1), cluster("empty", 0, 0), cluster("green", 0, 1))
         assert.equal("blue:1", (gateway.request({ header = "green", ip = OTHER_CLIENT_IP })))
         assert.equal("green:1", (gateway.request({ header = "green", ip = TEST_CLIENT_IP })))
-        -- The proxy's own requests call the balancer directly. The test header is still set, and must be ignored.
+        -- The proxy's own requests call the balancer directly. The test header of the previous request is still in the nginx variables, and
+        -- must be ignored.
         assert.equal("blue:1", balancer.pick(gateway.upstream, {}).address)
         -- A test request never falls back to another cluster: neither for a retry, nor if its cluster is empty or unknown.
         assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
             assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
-            assert.equal(1, gateway.upstream.count) -- blue's peer still counts, because the test header never lowers the count
+            assert.equal(1, gateway.upstream.count) -- the test header never lowers the count, so blue's peer is still counted
         end
     end)
 
-    -- Five failures normally eject green's only peer, which leaves green 0% of the traffic. That happens for OTHER_CLIENT_IP, whose test
-    -- header is ignored. The failed test requests of TEST_CLIENT_IP must not count, so green must still get its 50%.
+    -- Five tries on green's only peer fail, and then green gets the weight 50. If the tries were test requests (from TEST_CLIENT_IP), they
+    -- must not count, so green gets its 50%. For OTHER_CLIENT_IP, the test header is ignored. Those failures eject the peer, so green gets
+    -- 0%.
     it("keep the share of a cluster whose tries failed only for test requests", function()
         for ip, share in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
             local gateway = new_gateway({})
             gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
                 gateway.request({ header = "green", ip = ip })
-                -- Report a try that got no response. The arguments are the peer, the status, $upstream_header_time and the request's mark.
+                -- Report a try that got no response. The arguments are the peer, the status, $upstream_header_time, and a text that names
+                -- the in-flight counts to decrement, here none.
                 gateway.upstream.runtime:failed("green:1", 502, "-", "")
             end
             gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
@@ -278,7 +284,8 @@ describe("several clusters", function()
                 assert.equal(address, (gateway.request(clients[i])))
                 clients[i].pod = peer.pod
             end
-            -- Blue is gone, so green's pods are now reached directly. Each session must stay on its pod.
+            -- Blue is removed, and green's pods are reached directly, at the addresses "blue:1" to "blue:3". Each session must stay on its
+            -- pod.
             gateway.push({ peers = green.pods })
             for _, client in ipairs(clients) do
                 assert.equal(client.pod, (gateway.request(client)))

@@ -269,7 +269,8 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.expectServed(41, 85) // one more app with two endpoints, and three more endpoints in app 35
 	s.addApp(3)            // App 3 returns to the cluster. It was being held, so the served counts do not change.
 	s.expectServed(41, 85)
-	// Held reports by how much each count has dropped. The cluster had 40 apps, and has 12: the apps 30 to 39, app 50 and app 3.
+	// Held is the net drop of each count, and not the number of held objects. The cluster had 40 apps, and has 12: the apps 30 to 39, app 50
+	// and app 3.
 	const wantHeld = 40 - 12
 	if got := s.filter.Report().Held().Routes; got != wantHeld {
 		t.Errorf("%d routes are held, want %d", got, wantHeld)
@@ -282,8 +283,8 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.expectServed(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
 
-// A hold must restore only the objects that were deleted within the window. App 20 was deleted an hour earlier, and must stay deleted
-// no matter how briefly it existed.
+// A hold must restore only the objects that were deleted in the few seconds before it began. App 20 was deleted an hour earlier, and must
+// stay deleted no matter how briefly it existed.
 func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	for _, lifetime := range []time.Duration{time.Millisecond, 2 * time.Second} {
 		s := newScenario(t, 20)
@@ -357,7 +358,7 @@ func TestHowAHoldEnds(t *testing.T) {
 	})
 	t.Run("a reading from before the loss confirms nothing", func(t *testing.T) {
 		s := startHold(t, 30)
-		s.health.LastListingStart = s.now
+		s.health.LastListingStart = s.now // the clock has not moved since the loss, so this listing did not start after it
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
@@ -366,7 +367,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.advance(time.Minute)
 		s.injectFault()
 		s.advance(faultWindow - time.Second)
-		s.health.LastListingStart = s.now
+		s.health.LastListingStart = s.now // 29 s after the fault, which still counts as recent
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
@@ -432,7 +433,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 	})
 	t.Run("the administrator's own files are believed", func(t *testing.T) {
 		s := start(t, 1)
-		s.health.IsRemote = false
+		s.health.IsRemote = false // the source is a local folder, and not an API server
 		s.expectServed(1, 2)
 	})
 	// The administrator's local folder is doubted too, if the folder is empty and the source reports a fault.

@@ -219,8 +219,9 @@ func TestAcceptReleasesHeldObjects(t *testing.T) {
 	})
 }
 
-// The first run saves its counts in a file. If a later run starts with an empty snapshot of the same source, it must withhold that snapshot
-// for ten minutes. Config.Identity tells the sources apart; the test has the sources "a" and "b".
+// The guard saves the numbers of its routes, endpoints, Services and Secrets in a file. If the source is empty after a restart, the file
+// reveals the loss. The guard has no old objects to serve then, so it "withholds" the snapshot: for ten minutes, it passes on none at all.
+// The file applies only to the same source, which Config.Identity names. The test has the sources "a" and "b".
 func TestGuardRemembersOverARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lossguard.json")
 	run := func(identity string, test func(guard *Guard, source *fakeSource, c *fakeCluster)) {
@@ -322,7 +323,8 @@ func TestNothingIsCompleteBeforeTheSourceIs(t *testing.T) {
 	})
 }
 
-// A loss of 10 apps passes under lenient limits. After SetLimits makes them stricter, a second loss of that size must be held.
+// Limits.Minimum is the smallest loss that the guard holds. With a minimum of 1000, a loss of 10 apps passes. After SetLimits has lowered
+// the minimum, a second loss of that size must be held.
 func TestSetLimitsTakesEffect(t *testing.T) {
 	withGuard(t, Config{Limits: Limits{Minimum: 1000}}, func(guard *Guard, source *fakeSource, c *fakeCluster) {
 		before := servedRoutes(t, guard)

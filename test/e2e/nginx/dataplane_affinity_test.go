@@ -250,7 +250,7 @@ func TestStickyCookieAttributes(t *testing.T) {
 	u := newUpstream(affinityUpstreamID, b)
 	u.Cookie = &model.Cookie{}
 	p := startProxyWithUpstream(t, u, newHost("a.test", route, shop, injection))
-	// Safari on iOS 12 treats SameSite=None as Strict.
+	// Safari on iOS 12 treats SameSite=None as Strict. With ConditionalSameSiteNone, the proxy omits the attribute for such a client.
 	ios12 := map[string]string{"User-Agent": "Mozilla/5.0 (iPhone; CPU iPhone OS 12_4 like Mac OS X) AppleWebKit/605.1.15"}
 	expires := regexp.MustCompile(`; Expires=([^;]+)`)
 	for _, c := range []struct {
@@ -524,7 +524,8 @@ func TestClientIPAffinityExpires(t *testing.T) {
 		c.get(p, "/")
 	}
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
-	// A request renews its client's binding, so each poll uses another client, starting with the most recent.
+	// Poll until some client moves to the second peer. A request renews its client's binding, so each poll uses another client. The polls
+	// start with the client that has been idle for the shortest time.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
 		next--
@@ -658,7 +659,8 @@ func TestAlgorithms(t *testing.T) {
 	}
 }
 
-// The test pushes a changed peer list before every request. Sessions must stay on their peers, and round robin must stay even.
+// The test pushes a changed peer list before every request. On a.test, whose upstream "d/b/80" has a sticky cookie, sessions must stay on
+// their peers. On rr.test, round robin must stay even.
 func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()

@@ -64,9 +64,9 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 	}
 }
 
-// pushWithFault pushes the model with one record per part. It runs fault concurrently with the part at the index faultAt, modulo the number
-// of parts. It stops silently at the first error. It stores the index of the last part that it sent in lastPart, and returns the number of
-// parts.
+// pushWithFault pushes the model in parts of one record each. It starts fault in the background just before it sends the part with the
+// index faultAt, modulo the number of parts. It stops silently at the first error. It stores the index of the last part that it sent in
+// lastPart, and returns the number of parts.
 func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault func()) int {
 	p.t.Helper()
 	p.revision++
@@ -116,7 +116,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	}
 	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 	p.waitHeld(peer, 1)
-	// Recording a failure now evicts other entries, but must not evict the count of the held request.
+	// Add the failing peer. To record its failure, the full dict must evict an entry. That must not be the count of the held request.
 	both := u
 	both.Peers = modelPeers(peer, bad)
 	p.model.Upstreams = sorted.Of(filler, &both)
@@ -129,6 +129,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	if n := bad.requests.Load(); n == 0 || n > int64(len(p.workerPIDs())) {
 		t.Errorf("a peer that failed got %d requests", n)
 	}
+	// After a reload, the held request stays in an old worker. The new workers must still count it against the limit of two.
 	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
 	p.reload()
 	p.waitInFlight(1)
@@ -153,7 +154,7 @@ func TestClockJumps(t *testing.T) {
 	for i, jump := range []time.Duration{24 * time.Hour, -48 * time.Hour, time.Hour} {
 		held := p.sendAsync(defaultRequest())
 		p.waitHeld(peer, 1)
-		// Abandon a push after the first of two parts.
+		// Abandon a push after the first of two parts. The part holds one arbitrary record.
 		p.revision++
 		begun := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))

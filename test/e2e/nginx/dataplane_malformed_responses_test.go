@@ -281,7 +281,8 @@ func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 }
 
 // unframedResponses returns responses whose status is not a valid final status (RFC 9110, section 15). By default, nginx passes on the
-// bytes that follow without framing, so a client could take the part named smuggled for the response to its next request.
+// bytes after such a head without marking where they end ("unframed"). Most of these responses contain a second, complete response, with
+// the body "smuggled". A client could take that for the response to its next request.
 func unframedResponses(t *testing.T) map[string]string {
 	t.Helper()
 	const smuggled = "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsmuggled"
@@ -303,9 +304,9 @@ func unframedResponses(t *testing.T) map[string]string {
 	return texts
 }
 
-// In strict mode (StrictAnswers), the proxy replaces an unframed response with 502 and closes the connection. If nginx cannot send headers
-// any more, it only closes the connection. The 502 is counted, and the error log names the peer. Unusual but well-framed responses still
-// pass.
+// In strict mode (StrictAnswers), the proxy replaces an unframed response with 502 and closes the connection. If nginx has taken the
+// response for HTTP/0.9, it can send no status line, and so only closes the connection. The metrics count the 502, and the error log names
+// the peer. Unusual but well-framed responses still pass.
 func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -441,7 +442,9 @@ func TestLateContinue(t *testing.T) {
 	}
 }
 
-// A request tries only a limited number of peers. Trying hundreds that refuse connections would block the worker for seconds.
+// A request tries only a limited number of peers, because trying hundreds that refuse connections would block the worker for seconds. The
+// route's three tries are not that limit: the first eight refused connections do not count as tries. maxAttempts leaves some room above the
+// sum.
 func TestManyPeersThatRefuse(t *testing.T) {
 	t.Parallel()
 	const peerCount, maxAttempts = 500, 16

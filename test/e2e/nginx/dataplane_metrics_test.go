@@ -142,8 +142,8 @@ func TestMetrics(t *testing.T) {
 	p.sendRaw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n")
 	sent++
 	families := p.awaitRequestCount(sent)
-	// labelFormat returns a format string for a key of valuesByLabels. The method and the status remain to be filled in.
-	// Ingress and Service are empty for a request that has matched no route, and so are the labels kind and port.
+	// labelFormat returns a format string for a key of valuesByLabels. The caller fills in the method and the status. For a request that has
+	// matched no route, pass "" as ingress and service, which also empties the labels kind and port.
 	labelFormat := func(host, ingress, service string) string {
 		port := ""
 		if service == "a" {
@@ -167,8 +167,8 @@ func TestMetrics(t *testing.T) {
 	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
-	// The Ingress "two" had four requests, two of them with a body of 5000 bytes. Its histograms must count exactly four requests. The values
-	// for the byte counters are only lower bounds.
+	// The Ingress "two" had four requests, two of them with a body of 5000 bytes. Its two histograms must count exactly four requests. Its two
+	// byte counters must have at least the given values.
 	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
 	for name, minimum := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
@@ -345,9 +345,9 @@ func TestWebSocketMetrics(t *testing.T) {
 	}
 }
 
-// `headgate explain` sends simulated requests through a separate socket. The proxy stores per-request state under the request's memory
-// address, and nginx reuses those addresses. A later real request must not inherit the state of a simulated one, which here would
-// corrupt the WebSocket gauge.
+// `headgate explain` sends simulated requests through a separate socket. The proxy stores the state of a request under the request's memory
+// address, and nginx reuses those addresses. A later real request must not inherit the state of a simulated one. The test would notice that
+// as a wrong number of open WebSockets.
 func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()

@@ -167,8 +167,10 @@ func TestHTTPSBackends(t *testing.T) {
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
-	// Each route is one case: a path, a backend and an identity. All three backends use TLS. "d/plain/443" is the backend ordinary,
-	// "d/strict/443" is needsClientCert, and "d/only13/443" is tls13Only. For example, /old reaches ordinary with TLS 1.2.
+	// Each route is one case: a path, a backend and an identity. All three upstreams use TLS:
+	//   - "d/plain/443" is the backend `ordinary`.
+	//   - "d/strict/443" is needsClientCert.
+	//   - "d/only13/443" is tls13Only, so the identity tls12Only cannot connect to it.
 	h := newHost("t.test",
 		route("/verified", "d/plain/443", verified),
 		route("/ca", "d/plain/443", wrongCA),
@@ -495,7 +497,8 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 
 // BufferSize, in KiB, limits the size of the response headers. The backends respond with a given number of cookies of 4 KiB each.
 //   - 4 cookies (16 KiB) must pass with every protocol.
-//   - They must also pass with BufferSize 8. Users set that value to raise a smaller default, so headgate enlarges it to its own default.
+//   - They must also pass with BufferSize 8, although that is only 8 KiB. Users set that value to raise a smaller default, so headgate
+//     never lets it lower its own, larger default.
 //   - 10 cookies (40 KiB) need a larger buffer than the default.
 //   - A BufferSize of up to 4 KiB is used as it is, so it cannot hold even one cookie.
 func TestBuffersHoldLargeHeaders(t *testing.T) {

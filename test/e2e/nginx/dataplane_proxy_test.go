@@ -224,9 +224,10 @@ func (p *testProxy) stopAndCheckLog() {
 	}
 }
 
-// isCausedByFastShutdown recognises two alerts that SIGTERM itself can cause. First, in nginx 1.22, a worker that is still draining after a
-// reload reports its open connections as leaked. Second, the master removes retry.sock, to which a worker may just be connecting in order
-// to find out how this nginx build retries requests.
+// isCausedByFastShutdown recognises two alerts that SIGTERM itself can cause:
+//   - In nginx 1.22, a worker that is still draining after a reload reports its open connections as leaked.
+//   - A worker fails to connect to retry.sock, because the master has just removed it. Workers use that socket for a self-test of how
+//     this nginx build retries requests.
 func isCausedByFastShutdown(line string) bool {
 	reportsLeak := strings.Contains(line, " left in connection ") || strings.HasSuffix(line, ": aborting\n")
 	return reportsLeak || strings.Contains(line, "/retry.sock failed (2: ") // error 2 is ENOENT
@@ -376,8 +377,8 @@ func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
 // diffRecords returns the records of a push that changes the proxy's state into the model. Their order ensures that nothing ever refers to
 // a missing object:
 //  1. the new bodies
-//  2. the pointers to objects that refer to nothing else (leafPointers)
-//  3. the pointers to objects that refer to other objects (referringPointers)
+//  2. the pointers to objects that refer to nothing else, such as upstreams (leafPointers)
+//  3. the pointers to objects that refer to other objects, such as hosts (referringPointers)
 //  4. the commit
 //  5. the deletions
 func (p *testProxy) diffRecords(revision uint64) []luastate.Record {

@@ -60,7 +60,8 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		header map[string]string
 		body   []byte
 		status int
-		reason string // the error code; "stale" is an old revision, "base" a wrong starting point, and "record" a malformed push
+		// The error code: "stale" is an old revision, "base" a wrong starting revision, and "record" a malformed push.
+		reason string
 	}{
 		// For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push from revision 1 to revision 9.
 		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
@@ -191,7 +192,7 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	p.model.Hosts = originalHosts
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20
-	boot := p.state().Boot // identifies the current shared dict
+	boot := p.state().Boot // an ID that changes whenever nginx creates a new shared dict
 	old := p.workerPIDs()
 	p.reload()
 	p.awaitWorkersExit(old)
@@ -322,8 +323,8 @@ func TestStateLog(t *testing.T) {
 			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.wantStatusA, c.wantStatusB)
 		}
 	}
-	// A reload keeps the shared dict, and does not read the log again. Boot identifies the dict. The push brings a.test and b.test back after
-	// the last case.
+	// The last case has left the proxy empty, so push a.test and b.test again. A reload must then keep the shared dict, whose ID is Boot, and
+	// must not read the log again.
 	p.push()
 	boot := p.state().Boot
 	p.model.Settings.WorkerConnections = 512
@@ -494,8 +495,9 @@ func TestPeersGoneAtPick(t *testing.T) {
 	}
 }
 
-// Deletions can arrive in a later part than the commit, and requests in between make the workers cache the hosts again. Once the push
-// is acknowledged, the deleted hosts must be gone, whether they matched by name, by wildcard or as the default host.
+// Deletions can arrive in a later part than the commit. Requests between the two parts make the workers cache the hosts that are about to
+// be deleted. Once the push is acknowledged, those hosts must be gone all the same, whether they matched by name, by wildcard or as the
+// default host.
 func TestDeletesInALaterPart(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")),
@@ -593,7 +595,8 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 		}
 		p.model.Upstreams = sorted.Of(newUpstream("d/a/80", current))
 		p.push()
-		awaitTwoResponsesEach() // requests that had picked their peer before the acknowledgement may still arrive
+		// Requests that had picked their peer before the acknowledgement may still reach the removed peer. Let them finish, and then count.
+		awaitTwoResponsesEach()
 		before := removed.Count()
 		awaitTwoResponsesEach()
 		if late := removed.Count() - before; late != 0 {

@@ -130,7 +130,8 @@ func TestBrokenOffAnswer(t *testing.T) {
 	}
 }
 
-// When all peers fail, the retries stay within the retry budget. A request that may not be retried gets the status of its actual failure.
+// When all peers fail, the retries stay within the retry budget, which limits the retries of all requests together. If the budget denies a
+// retry, the client gets the status of the real failure: 502 after a reset, and 504 after a timeout.
 func TestRetryBudget(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -282,11 +283,12 @@ func TestManyDroppedConnections(t *testing.T) {
 	}
 }
 
-// awaitRetryProbe waits until the workers know how this nginx build behaves after a closed keep-alive connection. Some builds do not retry
-// by themselves, and each worker finds that out with a probe through retry.sock. This function repeats the same probe until it has a
-// result:
+// awaitRetryProbe waits until the workers can retry a request whose keep-alive connection was closed. nginx normally makes that retry by
+// itself. In some builds it does not, and headgate's Lua code must ask for it. Each worker finds out which build it has, with a probe
+// against an internal server at retry.sock. This function sends the same probe until it has a result:
 //   - If the header Tries lists two attempts, nginx retries by itself, and there is nothing to wait for.
 //   - A 502 means that nginx does not retry. The function then waits until every worker has logged that finding.
+//   - Any other response means that no connection was reused yet, so the function asks again.
 func (p *testProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")

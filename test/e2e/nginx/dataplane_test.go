@@ -139,8 +139,8 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// Regular expressions match without regard to case. The three rewrites below stand for the rewrite targets "/new/$2", "/q?was=$1" and "$1".
-// In the first table, want is the URI that the backend must receive.
+// Regular expressions match without regard to case. The first three routes rewrite the path to "/new/$2", "/q?was=$1" and "$1". In the
+// first table, want is the URI that the backend must receive.
 func TestRegexHost(t *testing.T) {
 	t.Parallel()
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
@@ -230,7 +230,8 @@ func TestUnusualRequests(t *testing.T) {
 		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + endOfHeaders, " 404 "},
 		{"garbage", "\x16\x03\x01\x02\x00\r\n\r\n", "400"},
 		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
-		// The unknown host gets 404 without reading the body. The body's 36 bytes look like a request, and must be discarded.
+		// The unknown host gets 404 before its body is read. The body is the 36 bytes from "GET /smuggled" to "a.test", and looks like a request.
+		// nginx must discard it, and serve the real second request, for /next.
 		{"a body that is not awaited", "POST / HTTP/1.1\r\nHost: x.test\r\nContent-Length: 36\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.test" +
 			"GET /next HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"uri":"/next"`},
 	} {
@@ -391,8 +392,9 @@ func TestRequestHeaders(t *testing.T) {
 	})
 }
 
-// A route has two limits for the request body. MaxBodyBytes is the exact limit, and 0 means none. BodyClass is a coarse limit in
-// nginx.conf, such as 16 MiB. The route "/" has newRoute's limit of 1 MiB.
+// A route has two limits for the request body. MaxBodyBytes is the exact limit, and 0 means none. BodyClass is that limit rounded up, for
+// example to 16 MiB. It is written into nginx.conf, so that nginx itself can stop a body of unknown length. The route "/" has newRoute's
+// limit of 1 MiB.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
 	big := newRoute(model.PathPrefix, "/big", "d/a/80")
@@ -469,7 +471,7 @@ func TestUnavailable(t *testing.T) {
 func TestCertificatesBySNI(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.WorkerProcesses = 1 // a worker can only fall back to a certificate that it has parsed itself
+	settings.WorkerProcesses = 1 // only the worker that has used a certificate keeps it when its replacement is unparsable
 	p := startProxy(t, settings)
 	tlsHost := func(name model.HostName, id model.CertificateID) *model.Host {
 		return &model.Host{Name: name, TLS: true, Certificate: id}
@@ -504,7 +506,8 @@ func TestCertificatesBySNI(t *testing.T) {
 	expectCommonNames(map[string]string{
 		"a.foo.test": "renewed", "b.foo.test": "wild", "unknown.test": "fallback", "gone.test": "fallback", "127.0.0.1": "fallback",
 	})
-	// Keep tells the proxy to keep its current version of a certificate. An unparsable certificate also leaves the previous one in use.
+	// The flag Keep tells the proxy to keep its current version of "d/exact". The new "d/wild" cannot be parsed, so its previous version must
+	// stay in use too.
 	p.model.Certificates[0] = &model.Certificate{ID: "d/exact", Keep: true}
 	p.model.Certificates[1] = &model.Certificate{ID: "d/wild", Chain: [][]byte{[]byte("no DER")}, Key: model.Secret("none")}
 	p.push()

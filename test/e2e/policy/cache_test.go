@@ -186,6 +186,7 @@ func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 	c := s.client(t, "shop")
 	first := c.expectMissThenHit("/")
 	c.expectMissThenHit("/", "Accept-Language: de")
+	// The ignored cookies do not matter, and a client's no-cache does not force a miss. Any other cookie, here cart, bypasses the cache.
 	c.expectCacheStatus("HIT", "/", "Cookie: _ga_X1=1; theme=dark", "Cache-Control: no-cache")
 	c.expectCacheStatus("BYPASS", "/", "Cookie: theme=dark", "Cookie: cart=1")
 	if got := c.withMethod(http.MethodHead).fetch("/"); got.Header.Get(cacheStatusHeader) != "HIT" || got.Header.Get("Age") == "" {
@@ -235,7 +236,8 @@ func (s *cacheSite) testLifetimes(t *testing.T) {
 		t.Errorf("revalidation changed the body from %q to %q", first, second)
 	}
 	c.expectCacheStatus("REVALIDATED", noCacheURL)
-	// The client's conditional request gets a 304. The proxy must store the origin's response anyway, and revalidate it for the next client.
+	// The cache is empty for this URL, and the client's conditional request gets a 304. The proxy must store the origin's full response
+	// anyway. That response is already stale, so the proxy revalidates it for the next client.
 	expiredURL := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
 	if got := c.fetch(expiredURL, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
 		t.Errorf("%+v", got)
@@ -332,7 +334,8 @@ func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 		c.expectMissThenHit("/" + strings.Repeat("long", 500) + last)
 	}
 
-	// A namespace that takes over a host must not get the previous owner's entries, even with the same policy and object names.
+	// The Ingress "moved" moves to the namespace "other", with the same host, policy and Service name. It must not get the entries of the
+	// namespace "default".
 	s.Write("moved.yaml", cacheIngress("moved", "web", "default/plain"))
 	s.Settle(t)
 	s.client(t, "moved").expectMissThenHit("/")
@@ -353,6 +356,7 @@ func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
 			lastBody = ""
 			c.expectCacheStatus("MISS", target)
 		}
+		// Each request gets the stale response and starts a refresh. A changed body shows that a refresh has finished.
 		product.Until(t, "the cached response is replaced", func() bool {
 			before := lastBody
 			lastBody = c.expectCacheStatus("STALE UPDATING", target)

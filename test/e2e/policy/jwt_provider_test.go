@@ -115,9 +115,11 @@ func startLoopbackDNS(t *testing.T) string {
 	return socket.LocalAddr().String()
 }
 
-// The gateway must fetch the keys of an issuer at a DNS name, at an IP address, at a Service, and behind one of the gateway's own
-// Ingresses. It must follow key rotations, and keep the keys over restarts. withJWT(path, token) is a request with a bearer token, and the
-// result "web" means that the request reached the backend.
+// Both the daemon and the nginx workers fetch an issuer's keys. The daemon stores them and pushes them to nginx, and a worker fetches them
+// itself when a token has an unknown key. That must work for an issuer at a DNS name, at an IP address, at a Service, and behind one of the
+// gateway's own Ingresses. The gateway must follow key rotations, and keep the keys over restarts.
+//
+// withJWT(path, token) is a request with a bearer token, and the result "web" means that the request reached the backend.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
@@ -145,14 +147,16 @@ func TestJWTProviders(t *testing.T) {
 	replaced := newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
 	s.routeWithIssuer("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
 
-	// The gateway must not follow a redirect to 0.0.0.0, which would reach a server on loopback.
+	// The issuer "moved" redirects the request for its keys to the server "refused", at 0.0.0.0. The gateway must not follow, because that
+	// address would reach a server on loopback.
 	refused := newKeyServer(t, "").listenTLS(authority, "0.0.0.0")
 	moved := newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
 	moved.movedTo.Store(new(refused.url + "/keys"))
 	s.routeWithIssuer("moved", moved, "ca: ca")
 	// This policy lacks the CA, so it cannot verify the issuer's certificate.
 	s.routeWithIssuer("untrusted", servers["named"], "")
-	// No route uses this policy. Its issuer has a trailing slash, and so differs from the name in the discovery document.
+	// No route uses this policy, but the daemon must still report its mistake. Its issuer has a trailing slash, and so differs from the name
+	// in the discovery document.
 	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
 	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") ||
@@ -218,8 +222,8 @@ func TestJWTProviders(t *testing.T) {
 	}
 }
 
-// The issuer adds a key, which the nginx workers fetch by themselves, and then withdraws it. The workers must drop that key, even
-// though the issuer's key set is now the same as at the start.
+// The issuer adds a key, which the nginx workers fetch by themselves, and then withdraws it. The daemon then pushes the same key set as at
+// the start. The workers must still treat that as a change, and drop the withdrawn key.
 func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

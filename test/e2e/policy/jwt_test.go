@@ -111,10 +111,12 @@ func TestJWTAlgorithms(t *testing.T) {
 		if got := s.awaitResponse(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
 		}
-		s.expectJWTRejected(bad, "the signature of the token is invalid") // bad reuses the signature of good, which is now cached
+		// The forged token has the signature of the good token, which the worker has just verified and cached. It must still be rejected.
+		s.expectJWTRejected(bad, "the signature of the token is invalid")
 	}
 
-	// In about one of 128 ECDSA signatures, one of the two integers starts with a zero byte, which is an edge case of their encoding.
+	// In about one of 128 ECDSA signatures, one of the two integers starts with a zero byte, which is an edge case of their encoding. 200
+	// signatures are likely to include that case.
 	for range 200 {
 		r := withJWT("/all", signJWT(t, jose.ES256, signingKeys[jose.ES256], nil, nil))
 		r.Via = connection
@@ -205,8 +207,8 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	s.expectResponse(get("/cookie", "Cookie: Token="+token), "401")
 	s.expectJWTRejected(get("/cookie", "Cookie: token="+token+"; token=other"), "the request has more than one token")
 
-	// Each nginx worker caches verified tokens, so use one connection to stay on one worker. A cached token must not be accepted after it
-	// expires, by another policy, or after its key is replaced.
+	// Each nginx worker caches verified tokens, so use one connection to stay on one worker. The cache must not let a token pass in three
+	// cases: after the token has expired, at another policy, and after its key has been replaced.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
 	send := func(path, token string) httpclient.Response {
@@ -216,7 +218,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	}
 	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
 	shortLivedToken := sign(jwtClaims{"exp": expiry.Unix()})
-	// Repeat the request until the token is rejected. A request that starts over half a second after the expiry must not pass.
+	// Repeat the request until the token is rejected. If it is still accepted more than half a second after its expiry, the test fails.
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
 		if got := send("/shop", shortLivedToken); got.Status != 401 && late {

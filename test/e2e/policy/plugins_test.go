@@ -44,7 +44,7 @@ func TestPluginCommands(t *testing.T) {
 		"crowdsec.lua", "reshape.lua", "blocklist.lua")
 	expectOutputContains(t, output, "46 passed, 0 failed")
 
-	// A case can choose its host. The first two share one, and each of them must still get its own backend.
+	// A test case can set the Host header. The first two cases use the same host, and each must still get its own backend.
 	product.Replace(t, filepath.Join(dir, "host.lua"), `return { access = function(r) if r.host ~= "shop.test" then r:respond(421) end end }`)
 	product.Replace(t, filepath.Join(dir, "host.test.yaml"), `
 - {name: first, request: {headers: {Host: shop.test}}, backend: {status: 201}, expect: {status: 201}}
@@ -112,7 +112,7 @@ func TestPlugins(t *testing.T) {
 	product.Must(t, os.Mkdir(dir, 0o755))
 	reloads := s.Status(t).Reloads
 
-	// The first four groups of tests add, change and remove plugins, which must never reload nginx.
+	// The first four groups of tests add, change and remove plugins, which must never reload nginx. The later groups may reload it.
 	s.testEdits()
 	s.testApplyCommands()
 	s.testCountersPerPolicy()
@@ -173,7 +173,8 @@ func (s pluginSite) testApplyCommands() {
 		return s.Output("apply", "-f", file)
 	}
 	s.routeWithPlugin("applied", "name: applied")
-	s.writePlugin("taken", pluginRespondingWith(201)) // `apply` must refuse a name that a file in the plugin folder already uses
+	// Put a plugin named "taken" into the plugin folder. Further below, `apply` must refuse that name.
+	s.writePlugin("taken", pluginRespondingWith(201))
 	s.awaitSync()
 	expectOutputContains(s.t, apply(pluginRespondingWith(202)), "applied.lua: applied (version 1)")
 	s.expectResponse(get("/applied"), "202")
@@ -283,7 +284,8 @@ func (s pluginSite) testOutgoingCalls() {
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
 	// Both Services lead to the server, but its certificate names only "service". The plugin "ask" calls a URL, and responds with the status
-	// that it gets, so 418 (I'm a teapot) means that the call has worked.
+	// that it gets. The server always returns 418 (I'm a teapot), so 418 means that the call has worked. The route "untrusted" lacks the CA,
+	// "misnamed" calls the other Service, and "denied" calls the forbidden address 0.0.0.0.
 	for _, name := range []string{"service", "misnamed"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
@@ -305,6 +307,7 @@ func (s pluginSite) testOutgoingCalls() {
 //   - A plugin that reads the response body hides Accept-Encoding from the backend, but the gateway still compresses the response.
 //   - If a plugin reads a header or cookie to check a user, the cache keeps separate entries per user.
 func (s pluginSite) testWithCompressionAndCache() {
+	// The backend echoes the request's headers in its body. So this plugin fails if the backend has seen "Accept-Encoding: gzip".
 	s.writePlugin("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
 	s.applyPolicy("plain", "plugins: [{name: plain}], compress: true")
 	s.applyIngress("plain", "/plain", "plain")

@@ -87,7 +87,7 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("staff", oidcLoginSpec("")+", allow: [{claims: {groups: [staff]}}]")
 	app := s.subdomainIngress("app", "/", "groups")
 	user := s.newBrowser()
-	smallLogin := user.beginLogin(app, 0) // finished later, to replace the large session with a small one
+	smallLogin := user.beginLogin(app, 0) // the callback URL of a login with a small session, which the test finishes further below
 	s.expectBackendHeaders(user.logIn(app, 50), "X-Groups", strings.Join(groupIDs(50), ","), "Cookie", "")
 	parts := user.jar.Cookies(user.parse(app))
 	if len(parts) != 2 {
@@ -96,6 +96,7 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 	for _, part := range parts {
 		s.expectResponse(get(app+"/", "Cookie: "+part.String()), "401")
 	}
+	// Finishing the small login replaces the large session. The cookie with the second part must be deleted.
 	user.load(smallLogin, "303")
 	if left := user.jar.Cookies(user.parse(app)); len(left) != 1 {
 		s.t.Errorf("after a smaller session, the browser has %d cookies, want 1", len(left))
@@ -107,7 +108,8 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 		s.t.Errorf("the page does not say what to change: %s", got.Body)
 	}
 
-	// The gateway also keeps the ID token in cookies, because some providers need it for the logout. It is split in the same way.
+	// The gateway keeps the ID token in a cookie of its own, because some providers need it for the logout. With 50 groups, that cookie is
+	// split too. The logout must pass the token to the provider, and delete all parts.
 	staff := s.subdomainIngress("staff", "/", "staff")
 	user.logIn(staff, 50)
 	if to := user.load(staff+"/.headgate/logout", "303").Header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
@@ -118,7 +120,8 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 	}
 }
 
-// With forwardTokens, the backend receives the session's current tokens. The backend for error pages does not.
+// With forwardTokens, the backend receives the session's current tokens. The backend "pages", which serves the error page when the policy
+// "nobody" rejects a user, must not receive them.
 func testForwardTokens(s *site, provider *fakeOIDCProvider) {
 	const public = ", except: [{path: /public}]"
 	s.applyPolicy("login", oidcLoginSpec("")+public)
@@ -169,7 +172,8 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	other := s.subdomainIngress("other.in", "/", "other")
 	outside := s.subdomainIngress("login", "/", "login") // the text login.<host> ends with "in.<host>", but is not in that domain
 
-	// The session is so large that unused claims are dropped. The claim "team" must stay, although only the board needs it.
+	// With 10 extra groups, the session is so large that the gateway keeps only the claims that policies use. The user logs in at the wiki,
+	// which does not use the claim "team". That claim must still be kept, because the board shares the session and needs it.
 	provider.lifetimeSeconds.Store(1)
 	user := s.newBrowser()
 	user.logIn(wiki, 10)
@@ -184,8 +188,9 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	s.expectBackendHeaders(user.load(apex+"/", "web"), "Cookie", "")
 	user.load(wiki+"/", "web")
 	user.load(closed+"/", "403")
-	user.load(other+"/", "303")       // Another policy needs its own login.
-	copied := user.cookieHeader(wiki) // outside the domain, this cookie must be invalid, and a separate login must work
+	user.load(other+"/", "303") // Another policy needs its own login.
+	// Outside the domain, a copy of the session cookie must be invalid, and a separate login must work.
+	copied := user.cookieHeader(wiki)
 	s.expectResponse(get(outside+"/", copied), "401")
 	user.logIn(outside, 0)
 
@@ -213,7 +218,8 @@ func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	user := s.newBrowser()
 	user.logIn(app, 50)
-	// The backend must get only these two cookies. The second has a similar name, but belongs to Gateway API's sessionPersistence.
+	// The request goes to the logout path, because only there does a browser also send the cookie with the ID token. The backend must get only
+	// the two cookies in keptCookies. The second has a name like a login cookie, but belongs to Gateway API's sessionPersistence.
 	const keptCookies = "a=1; headgate-session-0123abcd=pod"
 	cookies := user.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + keptCookies
 	expectSessionCookiesRemoved := func() {
@@ -255,6 +261,7 @@ func testProviderBehindGateway(s *site, _ *fakeOIDCProvider) {
 	}
 }
 
+// The provider's own Ingress references the policy "login". A user would have to be logged in already to reach the login page.
 func testProviderBehindItsOwnLoginIsReported(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("login", s.publishProvider("login"))
 	s.awaitProblem("id", "requires a login there too")

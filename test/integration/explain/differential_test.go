@@ -161,7 +161,8 @@ func drawTarget(rt *rapid.T, host string) string {
 		if i > 0 {
 			path += "/"
 		}
-		// Keep invalid segments rare. A segment is odd once in 3 times, and possiblyBad is then only one more of the odd candidates.
+		// One invalid segment spoils the whole request, so keep them rare. A segment is odd once in 3 times. It is then drawn from oddSegments
+		// plus one extra candidate, possiblyBad, which is itself invalid only once in 4 times.
 		possiblyBad := drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)
 		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, possiblyBad))
 	}
@@ -214,7 +215,7 @@ func TestExplainMatchesRealResponses(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
 						// rapid runs this function 100 times. That is too few for the rarest outcome (1 request in 220), so send 6 requests per run.
 						for range 6 {
-							// compare checks one request, and returns the kind of its outcome.
+							// compare checks one request. Count the kind of outcome that it returns, for the check at the end of the test.
 							outcomeCounts[g.compare(rt, t.Context(), drawRequest(rt, overTLS))]++
 						}
 					})

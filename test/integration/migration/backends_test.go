@@ -46,8 +46,8 @@ var (
 	serviceURL = regexp.MustCompile(`://([\w-]+)\.([\w-]+)\.svc[\w.]*(?::(\d+))?`)
 )
 
-// startServices starts an echo server on podIP for each Service that the test case defines, or that the converted objects (output)
-// reference. A Service that is defined with ports keeps them. Other Services get the ports that the objects reference.
+// startServices starts an echo server on podIP for each Service that the test case defines, or that the converter's output references. A
+// Service that is defined with ports keeps them. Other Services get the ports that the output references.
 func startServices(t *testing.T, testCase *conversionCase, output []manifests.Raw, podIP string) (all []echoService) {
 	defined := map[snapshot.Key]*corev1.Service{}
 	for _, o := range slices.Concat(testCase.input, output) {
@@ -89,7 +89,7 @@ func referencedServices(objects []manifests.Raw) map[snapshot.Key]*corev1.Servic
 		matches := slices.Concat(backendRef.FindAllStringSubmatch(text, -1), serviceURL.FindAllStringSubmatch(text, -1))
 		for _, match := range matches {
 			name, namespace, portText := match[1], match[2], match[3]
-			// To fail closed, TCP, UDP and TLS routes reference a Service of this name. That Service must stay missing.
+			// The converter closes a TCP, UDP or TLS route by pointing it at a Service of this name, which does not exist. Do not create it.
 			if name == framework.ClosedPolicy {
 				continue
 			}
@@ -112,7 +112,8 @@ func referencedServices(objects []manifests.Raw) map[snapshot.Key]*corev1.Servic
 	return services
 }
 
-// manifests returns the Service and its EndpointSlice. change, which may be nil, holds the edits that the converter asks for.
+// manifests returns the YAML of the Service and its EndpointSlice. change, which may be nil, holds the annotations and application
+// protocols that the converter asks the user to add to the Service.
 func (s echoService) manifests(t *testing.T, change *framework.ServiceChange) string {
 	if change == nil {
 		change = &framework.ServiceChange{}

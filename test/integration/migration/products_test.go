@@ -64,7 +64,7 @@ type conversionCase struct {
 	input           []manifests.Raw
 	// objects and settings are the manifests and the headgate.yaml that headgate serves.
 	objects, settings string
-	services          []echoService // the referenced Services, without the edits that the converter asks for
+	services          []echoService // the referenced Services, before buildManifests applies the edits that the converter asks for
 	findings          []report.Finding
 	// gateways maps each Gateway's name to its address. The key "" maps to the first Gateway's address.
 	gateways map[string]string
@@ -96,6 +96,7 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 		for _, route := range result.Routes {
 			c.findings = append(c.findings, route.Findings...)
 		}
+		// The routes of later.yaml are served as they are, so add them to the converter's output.
 		for _, later := range splitManifests(t, file, []byte(parts["later.yaml"])) {
 			result.Objects = append(result.Objects, yamlDocument(t, c.parseObject(t, later).Copy())...)
 		}
@@ -113,7 +114,7 @@ func convertManifests(t *testing.T, namespace string, texts ...[]byte) *convert.
 	for i, text := range texts {
 		files.Add(fmt.Sprint(i, ".yaml"), text)
 	}
-	// Read loads the files into input. Its result puts unresolved variables, such as ${DOMAIN}, back into the output.
+	// Read loads the files into input. It returns a function that puts unresolved variables, such as ${DOMAIN}, back into the output.
 	restoreVariables := files.Read(input)
 	result, err := convert.Run(t.Context(), input, convert.Options{
 		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: restoreVariables, Now: time.Now(), WithSecrets: true,
@@ -226,7 +227,7 @@ func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 			}
 		}
 	}
-	// Take the generated settings, and replace the listeners. The empty sections are there in case the settings do not have them.
+	// Take the generated settings, and replace the listeners. Unmarshal overwrites the two empty sections if the settings have them.
 	settings := map[string]any{"listeners": framework.Map{}, "upstreams": framework.Map{}}
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
 	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)

@@ -95,6 +95,7 @@ func (g *gateway) testTogglingPassthrough() {
 	for round := range 3 {
 		g.Write("case.yaml", ingress("app.test", "app", passthrough))
 		g.awaitText("passed", get)
+		// Only the first round reloads nginx. In later rounds, this condition already holds.
 		product.Until(g.t, "the two workers from before the reload have exited", func() bool {
 			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
@@ -108,7 +109,7 @@ func (g *gateway) testTogglingPassthrough() {
 		product.Must(g.t, open.Close())
 		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
 		product.Must(g.t, err)
-		// nginx logs "reconfiguring" at each reload.
+		// nginx logs "reconfiguring" at each reload. The first round must have reloaded, and no later round may reload again.
 		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
 			reloads = n
 		} else if n != reloads || n == 0 {
@@ -183,6 +184,7 @@ func (g *gateway) testBytesAreUnchanged() {
 		}
 		return fmt.Sprintf("%d of %d bytes, %v: %.80q", len(got), len(sent), err, got)
 	})
+	// The stream process must log the connection, with the number of bytes that the client has sent.
 	g.awaitText(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
 }
 
@@ -207,12 +209,13 @@ func TestBehindALoadBalancer(t *testing.T) {
 	g.awaitText("terminated for 192.0.2.1", g.newRequester("web.test", office))
 	g.awaitText("passed", g.newRequester("app.test", office))
 	g.awaitText("passed", g.newRequester("app.test", officeV2))
-	// These clients are refused: one is outside the allow-list, one is in block-cidrs, and the third header names no client.
+	// These clients are refused. The first is outside the allow-list, the second is in block-cidrs, and the third header names no client.
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY UNKNOWN\r\n"))
-	// The pod echoes the PROXY header that it gets. The trusted proxy 127.0.0.2 may name the client. For 127.0.0.3, which is not trusted, the
-	// header must name the sender itself. The map's key is the last octet of the sender's address.
+	// Two senders claim to speak for the client 192.0.2.1, and the pod echoes the PROXY header that it gets. For the trusted proxy 127.0.0.2,
+	// that header must name the client. For 127.0.0.3, which is not trusted, it must name the sender itself. The map's key is the last octet
+	// of the sender's address.
 	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)

@@ -29,8 +29,8 @@ import (
 //   - ca.intercept passes the requests for a path prefix of the CA's API to a handler. If that returns true, the CA never sees the request.
 
 // gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners. The Secret "none" does not
-// exist, so the certificates can only come from ACME. The listener "any" has no hostname, so the names of its certificates come from its
-// route.
+// exist, so the certificates can only come from ACME. The listener "any" has no hostname, so it gets a certificate for each hostname of its
+// route: a.gateway.example.com and b.gateway.example.com.
 const gatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: edge}
@@ -131,7 +131,8 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h.awaitProblem("*.all.example.com", "acme.wildcards")
 	l.awaitResponse(h.Address, "http://away.example.com/", "200 app")
 	checkOtherCommands(l)
-	// A newer Ingress in another namespace cannot turn on ACME for the hostname of an older Ingress.
+	// The older Ingress "plain" serves its hostname without ACME. A newer Ingress in another namespace cannot turn ACME on for that hostname,
+	// so no certificate may be issued.
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"),
 		ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", acmeAnnotation, "plain.example.com"))...)
 	h.awaitProblem("other/late", "is up to the older Ingress default/plain")
@@ -150,12 +151,13 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 func checkOtherCommands(l *lab) {
 	t, h := l.t, l.hosts[0]
 	h.Settle(t)
+	// diff cannot compare hostnames that have no certificate yet. It must list them, and succeed.
 	if out, err := h.Command("diff").CombinedOutput(); err != nil ||
 		!strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
-	// Copy the Gateway and its routes under new names. The copy has no certificates yet. strings.Cut drops the first document, the
-	// GatewayClass.
+	// Copy the Gateway and its routes under new names, and without the first document, the GatewayClass. The copy has no certificates yet.
+	// `apply --dry-run` must accept it all the same, and must show no change of any ACME certificate.
 	newGatewayFile := h.Path("waiting.yaml")
 	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}",
 		"name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
@@ -171,7 +173,8 @@ func checkOtherCommands(l *lab) {
 	h.Run("support-bundle", "--out", h.Path("bundle.tar.gz"))
 	bundle, err := exec.CommandContext(t.Context(), "tar", "-xzOf", h.Path("bundle.tar.gz")).Output()
 	product.Must(t, err)
-	// readRecord returns what the host has stored under a name. Check the keys of one certificate and of the ACME account.
+	// readRecord returns what the host has stored under a name. The bundle must contain neither the private key of a certificate nor that of
+	// the ACME account, in any encoding.
 	for _, name := range []string{"shop.example.com", "account " + l.ca.directoryURL} {
 		key := h.readRecord(name).Issued.Key
 		block, _ := pem.Decode(key)
@@ -257,7 +260,8 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 	}
 	l.awaitCertificate("wiki.internal.example.com", nil)
 	l.awaitCertificate("git.internal.example.com", nil)
-	// The challenges' TXT records must be removed again. In the lab's zone, a CNAME delegates the wiki's challenges to wiki.challenges.
+	// The challenges' TXT records must be removed again. The wiki's record was written at wiki.challenges.example.com, because the lab's zone
+	// has a CNAME that delegates the wiki's challenges to that name.
 	for _, name := range []string{"wiki.challenges.example.com.", "_acme-challenge.apps.example.com."} {
 		if left := l.lookUp(name, dns.TypeTXT); len(left) > 0 {
 			t.Errorf("left in DNS: %v", left)

@@ -48,8 +48,8 @@ func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 	})
 }
 
-// awaitPins waits until all hosts have the same pins in their kernels, and at least one for each service.
-// A hash normally selects a flow's node. When the set of nodes changes, a pin keeps an existing flow on its old node.
+// awaitPins waits until all hosts have the same pins in their kernels, and at least one for each service. A pin keeps existing flows on
+// their node when the set of nodes changes. Without it, the hash that selects a flow's node would send the flow elsewhere.
 func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
 	settings := filepath.Join(t.TempDir(), "settings")
@@ -173,7 +173,8 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	steerClientTo(t, lab, b)
 	requireFlowsIntact(t, "another host gets the packets", flows)
 
-	// Host a dies. It later comes back with empty kernel rules, and must fetch the pins from host b.
+	// Host a dies. The flows go through host b, and must also survive a restart of its VIP process. Then host a comes back with empty kernel
+	// rules, and must fetch the pins from host b.
 	a.KillVIPAndProxy(t) // nginx and the VIP process, which manages the kernel's rules
 	requireFlowsIntact(t, "the owner has died", flows)
 	b.StopVIP(t)
@@ -205,21 +206,21 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	awaitObstacle(t, a, "")
 	awaitPath(t, lab, viaDSR)
 	requireFlowsIntact(t, "direct return has begun", natFlows)
-	flows := slices.DeleteFunc(openFlows(t, lab.Client, 10, dsrServices()...), isUDP)
+	dsrFlows := slices.DeleteFunc(openFlows(t, lab.Client, 10, dsrServices()...), isUDP)
 
 	lab.Serve(t, natServices...)
 	awaitPath(t, lab, viaNAT)
-	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, flows))
+	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, dsrFlows))
 	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6) // the open DSR connections are pinned to their nodes
 	product.Until(t, "the host without connections knows that the port is in use", func() bool {
 		return b.Daemon(t).Verdicts()[tcpIPv4.Key].InUse
 	})
 	steerClientTo(t, lab, b)
-	requireFlowsIntact(t, "another host gets the packets", flows)
+	requireFlowsIntact(t, "another host gets the packets", dsrFlows)
 	steerClientTo(t, lab, a)
 
-	// Only host b has an obstacle, a node in another subnet. Host a must report it too. With Direct.On set to false, host a does not use DSR,
-	// and only tests whether it is possible.
+	// Only host b has an obstacle, a node in another subnet. Host a must report that obstacle too. Direct.On is false on host a, so it only
+	// tests whether DSR is possible, without using it.
 	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
 	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
@@ -229,7 +230,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 
 	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
 	clusterIP := netip.MustParseAddr("10.96.0.1")
-	// ipvs returns the services with the current value of clusterIP, which changes below. headgate probes that address with ARP.
+	// ipvs returns the services with clusterIP as their ClusterIP, which headgate probes with ARP. The variable changes further below.
 	ipvs := func() []forward.Service {
 		return modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
 	}

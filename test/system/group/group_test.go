@@ -33,8 +33,8 @@ func TestThreeHostsActAsOne(t *testing.T) {
 	awaitDifferences()
 }
 
-// awaitReplication sends a counted request to the first host, and waits until the other hosts know of it.
-// All earlier updates from the first host have then arrived too, unless a message was lost.
+// awaitReplication waits until the other hosts have received the first host's updates so far. It causes one more update, and waits for
+// that. All earlier updates have then arrived too, unless a message was lost.
 func (l *lab) awaitReplication() {
 	c := l.newClient()                // Each new client has its own IP address.
 	c.useQuota(l.hosts[0].Address, 1) // sends one request that counts against a shared quota
@@ -112,6 +112,7 @@ func (l *lab) checkGroupTrafficStats() {
 	product.Eventually(l.t, func() error {
 		l.newClient().get(a.Address, "nowhere")
 		l.newClient().get(b.Address, "nowhere")
+		// Ask host c twice. In an overview, Traffic is always that of c itself. GroupTraffic is that of all hosts, or with ?host=b that of b.
 		var groupView, hostBView overview.Overview
 		err := errors.Join(
 			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &groupView),
@@ -130,7 +131,7 @@ func (l *lab) checkGroupTrafficStats() {
 			}
 			return t.Busiest[at].Requests
 		}
-		// Host c has had no such request itself. It must know those of b, and a total that also includes those of a.
+		// Host c has had no such request itself. It must know the requests of b, and a higher total, which also includes those of a.
 		onC := unroutedRequests(groupView.Traffic)
 		onB := unroutedRequests(hostBView.GroupTraffic.Traffic)
 		total := unroutedRequests(groupView.GroupTraffic.Traffic)
@@ -141,7 +142,7 @@ func (l *lab) checkGroupTrafficStats() {
 	})
 	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z.
 	for args, want := range map[string]string{
-		"status": "unknown-host: ", // only the other hosts have seen those requests
+		"status": "unknown-host: ", // c must report the requests for the unknown hostname, although only a and b have seen them
 		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
 	} {
 		product.AwaitText(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
@@ -217,7 +218,7 @@ func TestSharedStateSurvivesRestarts(t *testing.T) {
 	for _, h := range l.hosts {
 		h.Run("gossip", "rotate-key")
 		quotaClient.useQuota(h.Address, 10)
-		// awaitCountedBy waits until each host in turn reports the client's exact usage.
+		// awaitCountedBy waits until each host in turn reports the client's exact usage. Asking a host is itself a counted request.
 		quotaClient.awaitCountedBy(a, b)
 	}
 
@@ -248,7 +249,7 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	l.MoveVIP(a)
 	quotaClient.useQuota(l.Address(hosts.VIP), 10)
 	l.MoveVIP(b)
-	// Asking a host for the usage is itself a counted request, so the list "b, a, b" checks the replication in both directions.
+	// Asking a host for the usage is itself a counted request. So a must learn of the request to b, and then b of the request to a.
 	quotaClient.awaitCountedBy(b, a, b)
 
 	t.Log("the hosts cannot reach each other")

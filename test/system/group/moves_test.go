@@ -172,7 +172,8 @@ func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	})
 }
 
-// Traffic is shifted to the cluster green while host a is down. Host a must not take the VIP back until it knows that cluster.
+// Host a is down while host b adds the cluster green and shifts all traffic to it. When host a returns, it must not take the VIP back until
+// its own configuration has green too.
 func testMissedClusterShift(p *pair) {
 	p.a.StopVIP()
 	p.a.Stop()
@@ -201,8 +202,9 @@ func testWrongKubeconfig(p *pair) {
 	p.a.Run("reload")
 	p.awaitDegraded(p.a, health.WrongCluster)
 	p.awaitOwner(p.b, "new")
-	// AwaitText repeats `headgate accept` until the output contains the text. The first call only accepts the loss of the routes, because
-	// green has no Ingresses yet. The next call refuses to make green the group's cluster.
+	// `headgate accept` accepts one thing per call, and AwaitText repeats it until the output contains the text. The first call accepts that
+	// the routes are gone, because green has no Ingresses yet. The next call refuses to make the empty green the group's cluster, and advises
+	// to correct the kubeconfig.
 	product.AwaitText(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.
 	p.blue.setFault(unavailable, p.b) // Blue becomes unavailable to host b only.
@@ -216,8 +218,8 @@ func testWrongKubeconfig(p *pair) {
 	p.awaitDegraded(p.b, health.WrongCluster)
 }
 
-// The cluster comes back empty after an outage. Host a keeps serving the old routes, while host b loses its state and has none.
-// The VIP must stay on host a, even across a restart of its daemon.
+// The cluster comes back empty after an outage. The loss guard of host a keeps serving the old routes. Host b loses its saved state, and so
+// has no routes. The VIP must stay on host a, even across a restart of its daemon.
 func testEmptyCluster(p *pair) {
 	p.blue.setFault(unavailable, p.hosts...)
 	p.awaitDegraded(p.a, health.SourceUnreadable)
@@ -263,10 +265,12 @@ func testTwoStaleHosts(p *pair) {
 	p.a.StartVIP()
 	p.awaitOwner(p.a, "new")
 
-	// Host a must keep the VIP even when it cannot reach most nodes, if the daemon of host b is stopped.
+	// Host a must keep the VIP even when it cannot reach most nodes, if the daemon of host b is stopped. Only a daemon probes the nodes, so
+	// nothing shows that host b would do better.
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
-	p.a.Stop() // the lab has no nodes, so the test takes the daemon's place and reports them as lost
+	// The lab has no nodes. So stop the daemon of host a, and send its report of unreachable nodes to the VIP process from here.
+	p.a.Stop()
 	ignoreChanges := func() {}
 	daemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(p.t.Context()) }()

@@ -13,8 +13,9 @@ describe("freshness", function()
     local POLICY = { ttl = 300, stale = 60, staleIfError = 600 } -- the route's defaults in seconds
     local NO_DEFAULTS = {}
 
-    --- Return three durations in seconds: the remaining freshness, stale-while-revalidate and stale-if-error. Return nil if the response is
-    -- not stored. The fields of `response` are named after HTTP headers, and `validator` stands for an ETag or a Last-Modified.
+    --- Return a list of three durations in seconds: how long the response stays fresh, its stale-while-revalidate and its stale-if-error.
+    -- Return nil if the response is not stored. The fields of `response` are named after HTTP headers, and `validator` stands for an ETag
+    -- or a Last-Modified.
     local function lifetimes(response, policy)
         response.status = response.status or 200
         response.age = response.age or 0
@@ -24,7 +25,7 @@ describe("freshness", function()
 
     it("uses the policy's defaults for a response without a lifetime", function()
         assert.same({ 300, 60, 600 }, lifetimes({}))
-        assert.same({ 300, 60, 600 }, lifetimes({ status = 404, cache_control = "public", age = 900 }))
+        assert.same({ 300, 60, 600 }, lifetimes({ status = 404, cache_control = "public", age = 900 })) -- Age does not shorten the ttl
         assert.is_nil(lifetimes({ status = 302 }))
         assert.is_nil(lifetimes({ status = 500 }))
         assert.is_nil(lifetimes({ validator = "x" }, NO_DEFAULTS))
@@ -62,7 +63,9 @@ describe("freshness", function()
         for _, response in ipairs({
             -- "private" and "no-store" count even in a malformed header.
             { cache_control = "max-age=9, Private" }, { cache_control = 'x=", no-store, y="' },
-            { set_cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" }, -- the proxy overwrites X-Forwarded-For
+            { set_cookie = "a=b" }, { vary = "Accept, *" },
+            -- The backend sees the proxy's X-Forwarded-For, but nginx would store the variant under the value that the client sent.
+            { vary = "X-Forwarded-For" },
             { vary = ("x"):rep(129) }, -- one byte more than nginx can store
             { content_encoding = "gzip", accept_encoding = "br, gzip" }, -- compressed without Vary
         }) do
@@ -107,7 +110,8 @@ describe("query", function()
     end)
 
     it("stays correct with more names than it remembers", function()
-        -- The module caches its verdict for a limited number of names. Each URL here has two new names, such as "a7" and "7key".
+        -- The module caches its verdict for a limited number of names. Each URL here adds two new names: a harmless one such as "a7", and
+        -- that of a credential, such as "7key".
         for i = 1, 3000 do
             assert.equal(query.CREDENTIAL, kind("/?a" .. i .. "&" .. i .. "key"))
         end
@@ -199,8 +203,8 @@ describe("zones", function()
         return sum
     end
 
-    -- Return the zone map of another nginx worker. zone_map:of(namespace, url_hash) returns the zone of a URL, and registers a new
-    -- namespace. The numbers from 1 to URLS serve as the hashes.
+    -- Return the zone map of a new nginx worker. All workers share `dict`. zone_map:of(namespace, url_hash) returns the zone of a URL. If
+    -- the namespace is new, that call also registers it. The tests use the numbers from 1 to URLS as the hashes.
     local function new_worker()
         return zones.new({ dict = dict, now = function() return now end, crc32 = hash })
     end
@@ -262,7 +266,7 @@ describe("zones", function()
         for url = 1, URLS do
             old_zone_by_url[url] = zone_map:of("team1", url)
         end
-        add_namespaces(2)
+        add_namespaces(2) -- adds team2, which takes half of the zones from team1
         now = now + 1 -- a worker notices new namespaces after one second
         local owned_zones, count = distribute_urls(zone_map, "team1")
         assert.equal(zones.COUNT / 2, count)
