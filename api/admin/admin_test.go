@@ -35,8 +35,6 @@ func TestMain(m *testing.M) {
 func testTime() time.Time { return time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC) }
 
 // healthyStatus returns the status of a working host. It includes problems of single objects, which do not degrade a host.
-// A revision numbers the routing state that the daemon sends to nginx, and a generation is the hash of nginx.conf.
-// SeenMs is the time since a worker's last report. An idle worker may show an older revision without being faulty.
 func healthyStatus() Status {
 	return Status{
 		Version: "v1.2.3", PID: 42, Started: testTime().Add(-26 * time.Hour), Time: testTime(),
@@ -44,6 +42,8 @@ func healthyStatus() Status {
 		Revision: Revision{Desired: 41, Applied: 41},
 		Proxy: Proxy{
 			Mode: "external", Reachable: true, MasterPID: 7, NginxVersion: "1.22.1", LuaBuild: "abc", Generation: "0123456789abcdef0123",
+			// Generation is the hash of the nginx.conf that a worker runs, and SeenMs is the time since its last report. Worker 9 is one revision
+			// behind, which is normal for an idle worker.
 			Workers: []Worker{
 				{PID: 8, Generation: "0123456789abcdef0123", Revision: 41, SeenMs: 310},
 				{PID: 9, Generation: "0123456789abcdef0123", Revision: 40, SeenMs: 905},
@@ -248,8 +248,9 @@ func TestFetchStatus(t *testing.T) {
 	}
 }
 
-// Call must work with a daemon of release 0.1, which serves the operation /explain only under the legacy path /v1/explain. The test's
-// handler echoes the request body, and rejects the body "bad" with an error of two lines.
+// Call sends a request to /api/v1/explain. A daemon of release 0.1 knows only /v1/explain, so Call must then retry with that legacy path.
+// The test's daemon serves only the legacy path. Its handler echoes the request body, and rejects the body "bad" with an error of two
+// lines.
 func TestCall(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	socket, err := Open(t.Context(), dir)
@@ -276,7 +277,7 @@ func TestCall(t *testing.T) {
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
-	// An operation may have had another name in that release. LegacyPath then gives the whole path.
+	// If an operation had another name in release 0.1, LegacyPath tells Call which path to retry with.
 	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"}
 	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)

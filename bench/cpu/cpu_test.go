@@ -182,8 +182,8 @@ func TestOptionsSelectRows(t *testing.T) {
 	}
 }
 
-// Three workers use 600, 390 and 10 ns for ten requests, which is 100 ns for each request. The third worker did too little to count as
-// busy.
+// Three workers use 600, 390 and 10 ns for ten requests, which is 100 ns for each request. A worker counts as busy if it has used at least
+// a quarter of the workers' average, which the third worker has not.
 func TestCostOfSeveralWorkers(t *testing.T) {
 	cpuBefore := []time.Duration{100, 200, 300}
 	cpuAfter := []time.Duration{700, 590, 310}
@@ -208,7 +208,9 @@ func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	}
 }
 
-// longValue is a template for long values in requests. fillInSerial makes it unique with the request's serial number.
+// longValue returns a template for the long values in requests, and fillInSerial puts a request's serial number into it. The number must
+// stay out of the first 150 bytes. It is placed where LuaJIT's string hash does not look, so that all values collide, which is the worst
+// case for the proxy.
 func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
 	a, b := fillInSerial(longValue(), 1), fillInSerial(longValue(), 987654)
 	if len(a) != 200 || len(b) != 200 {

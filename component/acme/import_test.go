@@ -149,6 +149,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	now := issuedAt
 	ca := newSigner("old")
 	first := ca.issue(now, 60*day, "a.test")
+	// This certificate counts as self-signed, because its subject equals its issuer.
 	selfSigned := ca.sign(x509.Certificate{
 		Subject: ca.root.Subject, DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(999 * day),
 	})

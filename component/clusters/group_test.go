@@ -22,15 +22,18 @@ import (
 )
 
 // These tests run two gateway hosts, a and b, in front of two Kubernetes clusters, blue and green. Blue is the home cluster, which defines
-// the routes, and it starts with all traffic. A "shift" moves a share of the traffic to green. The shares are kept in a record, which the
-// Manager's method exchange synchronizes with the other host. The method configure applies a reloaded configuration.
+// the routes, and it starts with all traffic. A "shift" moves a share of the traffic to green.
+//
+// Each host's Manager keeps the shares in a Record. A shift also sends the Record to the host's partner, if it has one. The Manager's
+// method exchange synchronizes the Records of both hosts at other times, and its method configure applies a reloaded configuration.
 
 // shopWith returns the objects of a cluster with an Ingress for the Service shop/web, which has the given endpoints.
 func shopWith(endpoints string) *snapshot.Snapshot {
 	w := composetest.NewWorld()
 	w.Spec("IngressClass edge", "controller: headgate.io/ingress")
 	w.Spec("Ingress shop/web", "ingressClassName: edge", "defaultBackend: {service: {name: web, port: {number: 80}}}")
-	// The gateway recognizes two kubeconfigs for the same cluster by equal UIDs, so give each fake cluster its own.
+	// If the Services of two clusters have the same UID, the gateway concludes that both kubeconfigs lead to one cluster. So derive the UID
+	// from the endpoints, which differ between blue and green.
 	w.Spec("Service shop/web", "ports: [{port: 80}]").Metadata().UID = "with " + endpoints
 	w.Apply("EndpointSlice shop/web", `{metadata: {namespace: shop, labels: {kubernetes.io/service-name: web}},
   addressType: IPv4, ports: [{}], endpoints: [`+endpoints+`]}`)
@@ -143,7 +146,7 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 		a.partner.boot(t, "b") // a restart
 		a.partner.wantGreenWeight(t, 10)
 		overview := a.Overview(t.Context())
-		if partner := overview.Hosts[0]; partner.Error != "" {
+		if partner := overview.Hosts[0]; partner.Error != "" { // Hosts[0] is what host a learns about host b
 			t.Errorf("the partner reports %q, want no error", partner.Error)
 		}
 		if green := overview.Clusters[greenIndex]; green.Services != 1 || green.StoredAt.IsZero() {
@@ -177,7 +180,8 @@ func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 		{greenOnA: "", greenOnB: greenPod, want: "shop/web (green: no ready endpoint)"},
 		{greenOnA: greenPod, greenOnB: "", want: "host b cannot follow: these Services"},
 		{greenOnA: greenPod, greenOnB: greenPod, older: true, want: "older release"},
-		// Equal endpoints give both fake clusters the same UID, as if green's kubeconfig pointed to blue by mistake.
+		// With blue's endpoints, green also gets blue's UID, as if green's kubeconfig pointed to blue by mistake. The gateway ignores all objects
+		// of such a duplicate, so green seems to lack the Service.
 		{greenOnA: bluePod, greenOnB: bluePod, want: "green: no such Service"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

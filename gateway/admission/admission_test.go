@@ -309,7 +309,8 @@ func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 // So both must be accepted while the Secret is missing or empty. A Secret with invalid content is still an error.
 func TestObjectsThatCertManagerNeedsAreAccepted(t *testing.T) {
 	f := newFixture(t)
-	// The first Ingress requires client certificates from a Secret that does not exist yet. The challenge's Ingress shares its host.
+	// shop/asks requires client certificates from a Secret that does not exist yet. That also breaks HTTPS for the other Ingresses of its
+	// host, such as the challenge's Ingress, which therefore gets a HostConflict. It must be only a warning.
 	f.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
 	f.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
 

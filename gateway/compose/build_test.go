@@ -198,8 +198,10 @@ func TestLastGoodOverRestart(t *testing.T) {
 }
 
 // A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used, even
-// if the Secret is missing. The Ingress has a regex path, so after the restart it is served only by the second build. The last good
-// versions must survive until then.
+// if the Secret is missing.
+//
+// The Ingress has a regex path, which a restarted Builder cannot serve until the proxy has validated the regex. So its first build needs
+// neither the Service nor the Secret. It must not forget their last good versions because of that.
 //
 // A new Service with the same name but another UID must not inherit the old annotations.
 func TestLastGoodServiceAndSecretSurviveRestart(t *testing.T) {
@@ -237,10 +239,11 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	builder := compose.New(composetest.Defaults())
 	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate)) // p2c is the algorithm "power of two choices"
-	// Identities are the client certificates for backend TLS, and BackendSecrets are the Secrets that they come from.
+	// Identities are the client certificates for backend TLS.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
+	// A Service is stored only while it is invalid. A Secret for backend TLS is always stored, in case it cannot be read after a restart.
 	if kept := builder.PersistentState(); len(kept.Services) != 0 || len(kept.BackendSecrets) != 1 {
 		t.Errorf("with valid objects, want only the Secret to be stored: %+v", kept)
 	}

@@ -190,8 +190,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	const served = "/ breaker:a/p clients:a/p"
 	const invalidBreaker = "breaker: {pause: soon}"
-	// Each case maps the edited spec to the expected route. Every edit is invalid, and only the first leaves access control certainly
-	// unchanged. In the second and third, the "allow" inside breaker may be a check with wrong indentation.
+	// Each case maps the edited spec to the expected route. Every edit is invalid, including the empty spec. Only the first edit certainly
+	// leaves access control unchanged. In the second and third, the "allow" inside breaker may be a check with wrong indentation.
 	for edit, want := range map[string]string{
 		officeOnly + ", " + invalidBreaker:                       served,
 		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
@@ -221,7 +221,7 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 }
 
 // An edit makes an object invalid, and may also change which policy it references. If the object references the policy p before or after
-// the edit, it must never be served without p.
+// the edit, it must never be served without p. So its last good version is served if that version has p, and otherwise its route is closed.
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
@@ -263,6 +263,7 @@ func TestAMisspelledAnnotationCloses(t *testing.T) {
 		w.Apply("Ingress a/i", "{metadata: {annotations: {"+name+": p}}, spec: {ingressClassName: headgate, defaultBackend: "+appPort+"}}")
 		w.expectRoutes("/ closed")
 		w.expectProblems("write headgate.io/policies")
+		// No problem may claim that the Ingress is "served without" the annotation, because the Ingress is closed.
 		if problems := string(composetest.Problems(w.Build())); strings.Contains(problems, "served without") {
 			t.Errorf("%s is said to be served:\n%s", name, problems)
 		}
@@ -328,12 +329,12 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	}
 }
 
-// Two Ingresses have the same path. First, the second Ingress is a canary with a check. It gets requests only if the main Ingress has that
-// check too.
+// Two Ingresses have the same path, and only the younger one references a policy with a check. Requests must not bypass that check.
 func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	// A canary with a check gets requests only if the main Ingress has that check too.
 	w.putIngress("a/main", "/", "fast")
 	w.putIngress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
 	w.expectRoutes("/ breaker:a/fast")

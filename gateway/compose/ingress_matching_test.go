@@ -19,9 +19,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests build the proxy's routes from several Ingresses that share one host, and check which Ingress gets a request.
-// ourIngresses() makes the Builder accept the Ingress class "us". Two annotations serve as deliberate mistakes: an auth-url that names
-// the missing Service missing.a.svc, and load-balance with the invalid value "2".
+// These tests build the proxy's routes from several Ingresses that share one host, and check which Ingress gets a request. ourIngresses()
+// makes the Builder accept the Ingress class "us".
+//
+// The annotations use-regex and rewrite-target also affect the other Ingresses of the host, by turning their paths into regexes. For
+// example, the Prefix /about then also matches /ABOUT-us. Only the older paths of other namespaces keep their normal matching.
+//
+// Two annotations serve as deliberate mistakes: an auth-url that names the missing Service missing.a.svc, and load-balance with the invalid
+// value "2".
 
 // matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact match
 // wins. Otherwise the longest matching prefix wins, unless a matching regex begins with a longer literal prefix. For example, the regex
@@ -279,7 +284,8 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.PersistentState())
 			check(restarted)
-			// The old version was stored only to close its paths. It must not be served after another invalid edit.
+			// The Builder has kept the version `before` only to know which requests to reject. After another invalid edit, it must not serve that
+			// version as the last good one.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
 			if got := servedBy(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
@@ -333,7 +339,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 			list = append(list, newIngress(name, age, pathType, pick(t, "path", paths...), annotations...))
 		}
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
-		// Check each Ingress in turn. It matters only for the requests that it rejects when it is built alone.
+		// Check each Ingress in turn. Only the requests for which it returns 503 when it is built alone are of interest.
 		for _, closed := range list {
 			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool {
 				return p.Object.Name == closed.Name && p.Reason == problem.PathConflict
@@ -346,7 +352,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 					continue
 				}
 				got := servedBy(all, path)
-				if got == "503" || got == "404" {
+				if got == "503" || got == "404" { // the request still fails, as it should
 					continue
 				}
 				if slices.ContainsFunc(list, func(in *snapshot.Ingress) bool { return ownsPathInOtherNamespace(in, closed, path) }) {
@@ -361,7 +367,8 @@ func TestClosedIsNeverOpen(t *testing.T) {
 	})
 }
 
-// hasPrecedence reports whether the documented order lets the open Ingress serve a request that the closed Ingress also matches.
+// hasPrecedence reports whether the Ingress `open` may serve a request that the closed Ingress also matches. Each condition below is one of
+// the documented reasons why a path wins over another.
 func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 	openPath := open.Spec.Rules[0].HTTP.Paths[0]
 	closedPath := closed.Spec.Rules[0].HTTP.Paths[0]
@@ -392,7 +399,8 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 	return isUnbalanced && len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path))
 }
 
-// ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
+// ownsPathInOtherNamespace reports whether the candidate matches the path, is older than the closed Ingress, and is in another namespace.
+// The closed Ingress then need not get the request, because a regex cannot take paths from such an Ingress.
 func ownsPathInOtherNamespace(candidate, closed *snapshot.Ingress, path string) bool {
 	prefix := urlmatch.TrimTrailingSlashes(candidate.Spec.Rules[0].HTTP.Paths[0].Path)
 	isOlder := claim.CompareAge(&claim.Claim{Meta: &candidate.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0

@@ -143,7 +143,8 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	putExternalName("t/next", "alias.t.svc")
 	w.expectEndpoints("a loop", "InvalidExternalName")
 
-	// These names are ambiguous. They mean a Service only if DNS reports that they do not exist.
+	// Each of these names could mean the Service u/two, or a server outside the cluster. It means the Service only if DNS reports that the
+	// name does not exist.
 	for _, name := range []string{"two.u.svc.k8s.example", "two.u"} {
 		putExternalName("t/alias", name)
 		w.expectEndpoints("before DNS has answered", "")
@@ -269,7 +270,7 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		// The rewrite becomes a filter of the kind "rules". CORS, the allow-list and added headers are not inherited.
 		{"h.test", "/app", []string{rewrite, "enable-cors: 'true'", "whitelist-source-range: 192.0.2.0/24"}, "rules"},
 		{"h.test", "/app", []string{"configuration-snippet: 'add_header A b;'"}, ""},
-		// The test's fake nginx rejects this regex as invalid, so there is no rule to inherit.
+		// The test's fake nginx rejects every regex with the word "broken", so there is no rule to inherit.
 		{"h.test", "/app", []string{"configuration-snippet: 'rewrite ^/broken /app/ redirect;'"}, ""},
 		// The prefix "/" leaves no path unmatched.
 		{"h.test", "/", []string{redirect}, ""},
@@ -331,8 +332,9 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
-// Custom error pages must not let rejected clients reach a protected Service. If the pages come from such a Service, their filter must be
-// marked as UpstreamIsProtected, even when an ExternalName hides the Service.
+// An error page for a rejected client must not come from a protected Service, because the client would then reach that Service without
+// passing its check. A Service is protected if it is the route's own backend, or has access control on some route. The filter for error
+// pages must then have UpstreamIsProtected set, even if an ExternalName hides the Service.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")

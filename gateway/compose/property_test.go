@@ -35,7 +35,7 @@ type world struct {
 	secrets    map[snapshot.Key]*snapshot.Secret
 	dnsResults map[snapshot.Key]*snapshot.Resolution
 	verdicts   []snapshot.Verdict  // results of active health checks
-	classless  *snapshot.Classless // the served Ingresses that name no class
+	classless  *snapshot.Classless // the group's shared record of which Ingresses without a class are served
 }
 
 func newWorld() *world {
@@ -136,7 +136,8 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	}
 }
 
-// randomizeHealth imitates the health checker. It marks random endpoints as down, and keeps some of the earlier results.
+// randomizeHealth imitates the health checker. It keeps some of the earlier results, and adds results for random endpoints, most of which
+// say that the endpoint is down.
 func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 	if oneIn(t, "skipHealthChecks", 3) {
 		return
@@ -320,7 +321,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(builder)
 			got, want := builder.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			// The Builder also caches the last good versions for PersistentState. That cache must match what its stages hold.
+			// PersistentState returns the last good Services and Secrets from a cache. Compare them with the lists that the Builder computes afresh.
 			kept := builder.PersistentState()
 			if !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) ||
 				!slices.Equal(kept.BackendSecrets, builder.certs.LastGoodBackendSecrets()) {
@@ -331,20 +332,21 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			// not responded yet.
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
-				verdicts := map[string]string{}
+				regexErrors := map[string]string{}
 				for _, pattern := range got.UnvalidatedRegexes {
-					verdicts[pattern] = "" // an empty error message means that the pattern is valid
+					regexErrors[pattern] = "" // an empty error message means that the pattern is valid
 					if pattern == "/(" {
-						verdicts[pattern] = "missing )"
+						regexErrors[pattern] = "missing )"
 					}
 				}
-				builder.StoreRegexVerdicts(verdicts)
+				builder.StoreRegexVerdicts(regexErrors)
 			case 3:
 				builder.RejectProfile("p", "unknown directive")
 			}
 		}
 	}
-	// rapid.Check tries only 100 random clusters, and detecting a missing cache invalidation can take 30 to 480. So run it six times.
+	// rapid.Check tries only 100 random clusters, but it can take 30 to 480 clusters to detect a missing cache invalidation. So run it six
+	// times.
 	for range 6 {
 		rapid.Check(t, check)
 	}

@@ -134,7 +134,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		}
 		// Only these objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
 		const maxNewObjects = 5
-		// The encoder reuses unchanged objects, so an object is new if the last state does not have its pointer.
+		// The encoder returns the same *Object again for an unchanged object. So an object that is not in the last state was encoded again.
 		fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
 		if len(fresh) > maxNewObjects {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
@@ -174,8 +174,11 @@ func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *m
 	}
 }
 
-// The namespace blog adds 20 routes with 64 matches each to one host, which is more than its share allows. Its youngest route must reject
-// all requests under its path prefix. Its older routes and the other namespace must still be served.
+// One host has room for only about 900 regexes in match conditions, which the namespaces must share. The namespace blog asks for 1,280: 20
+// routes with 64 matches each. Its youngest route must reject all requests under its path prefix. Its older routes and the other namespace
+// must still be served.
+//
+// The routes have no creation time, so r19 counts as the youngest because its name sorts last.
 func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	fixture := newRouteFixture(t)
 	for i := range 20 {

@@ -69,11 +69,11 @@ func objectsWithProblem(r *Result, reason problem.Reason) string {
 	return strings.Join(names, " ")
 }
 
-// misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if all is
-// well: the requests reach the path's own route, or fail closed with 503 because the route is marked as Unavailable.
+// misroutedTo checks where a request goes whose path is exactly one of the paths of an Ingress. It returns "" if the request reaches the
+// route of that very path, or fails closed with 503. Otherwise it returns the Ingress that wrongly gets the request, or "nothing" if no
+// route matches.
 func misroutedTo(h *model.Host, path string) string {
-	// On a host with regexes, a path prefix is converted to a regex that ends with segmentEnd. Without that ending and in lowercase, the
-	// pattern of the path's own route equals the path.
+	// On a host with regexes, a route's path is a pattern, which may end with segmentEnd. Remove that ending to compare it with the path.
 	const segmentEnd = `(?:/|\z)`
 	route := matchRoute(h, path) // imitates the proxy's router
 	switch {
@@ -106,7 +106,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	site := withHostAndPaths(annotatedIngress("m", "site", 2027), host, "/")
 	for name, c := range map[string]struct {
 		greedyIngresses []*snapshot.Ingress
-		paths           []string // the greedy paths that exceed the limit
+		paths           []string // the paths of the largest greedy Ingress, of which only the first ones fit
 		minServed       int      // how many paths of the greedy namespace must be served
 	}{
 		"long paths": {

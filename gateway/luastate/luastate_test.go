@@ -37,8 +37,9 @@ func newTestPeer(address string, weight uint16) model.Peer {
 //   - "exact", "prefix" and "regex" map each path to an index into "routes", starting at 1. Paths with equal routes share one entry.
 //     A prefix loses its trailing slash, so "/" becomes "".
 //   - "lengths" lists the lengths of the prefixes, longest first.
-//   - In a route, "policy" holds the timeouts and retries. For example, "1000,60000,90000,2,1500,1" has the connect, send and read
-//     timeouts in milliseconds, then 2 tries within 1500 ms. The final 1 forbids the proxy to shorten the connect timeout.
+//   - In a route, "policy" holds the timeouts and retries, and has nothing to do with an EdgePolicy. For example,
+//     "1000,60000,90000,2,1500,1" has the connect, send and read timeouts in milliseconds, then 2 tries within 1500 ms. The final 1
+//     forbids the proxy to shorten the connect timeout. It is set for an HTTPS backend, where that timeout also covers the TLS handshake.
 func TestEncodedJSON(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := newTestRoute(model.PathExact, "/x")
@@ -122,7 +123,7 @@ func TestEncodedJSON(t *testing.T) {
 		`{"limits":{"peer":5,"queue":7,"queueMs":250,"requests":9},"slowStartMs":30000,"peers":[]}`: {
 			Limits: model.Limits{PeerRequests: 5, Queue: 7, QueueTimeout: 250 * time.Millisecond, Requests: 9}, SlowStart: 30 * time.Second,
 		},
-		// If ejection is off or the budget is unlimited, their other fields are left out.
+		// If the ejection of failing endpoints is off, or the retry budget is unlimited, the other fields of that setting are left out.
 		`{"ejection":{"off":true},"budget":{"unlimited":true},"peers":[]}`: {
 			Ejection: model.Ejection{Off: true, Failures: 9}, Budget: model.RetryBudget{Unlimited: true, Percent: 9},
 		},
@@ -209,11 +210,11 @@ func TestEncode(t *testing.T) {
 
 // Hosts and SNI entries refer to other objects, such as upstreams and certificates. The prefix of the key says which kind an object is.
 func TestHasReferences(t *testing.T) {
-	for pointer, want := range map[string]bool{
+	for key, want := range map[string]bool{
 		"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false,
 	} {
-		if HasReferences(pointer) != want {
-			t.Errorf("HasReferences(%q) is not %t", pointer, want)
+		if HasReferences(key) != want {
+			t.Errorf("HasReferences(%q) is not %t", key, want)
 		}
 	}
 }
@@ -398,12 +399,12 @@ func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	state := NewEncoder().Encode(&model.Model{
 		Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.IPAllowList{clients},
 	})
-	var pointers []string
+	var keys []string
 	for _, o := range state.Objects() {
-		pointers = append(pointers, o.Key)
+		keys = append(keys, o.Key)
 	}
-	if want := []string{"host/h", "setting/clients-" + string(clients.ID), "setting/global"}; !slices.Equal(pointers, want) {
-		t.Fatalf("pointers %q, want %q", pointers, want)
+	if want := []string{"host/h", "setting/clients-" + string(clients.ID), "setting/global"}; !slices.Equal(keys, want) {
+		t.Fatalf("keys %q, want %q", keys, want)
 	}
 	var host struct{ Routes []map[string]any }
 	if err := json.Unmarshal(state.Objects()[0].Body, &host); err != nil {

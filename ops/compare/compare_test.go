@@ -33,6 +33,9 @@ import (
 
 // `headgate compare` sends the same requests to an old and a new gateway, and reports how their responses differ. Each request goes to the
 // old gateway at least twice. Anything that varies between those responses, such as a random token, does not count as a difference.
+//
+// The pods behind a gateway may also respond differently from each other. So if the gateways seem to differ, the request is sent to both
+// again, and a response that both gateways can give is no difference either.
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
@@ -145,14 +148,15 @@ func TestReportedDifferences(t *testing.T) {
 		"a random body":                 {reply(200, "RANDOM"), reply(200, "RANDOM"), ""},
 		"the old gateway's pods differ": {roundRobin(bodyA, bodyA, bodyB), bodyB, ""},
 		"the new gateway's pods differ": {bodyA, roundRobin(bodyB, bodyA), ""},
-		"built-in pages":                {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
-		"headgate's page":               {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
-		"the header of Traefik's page":  {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
-		"nosniff from a backend":        {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
-		"the challenge on a page":       {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
-		"HSTS over http":                {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
-		"a redirect without a path":     {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
-		"the page of an application":    {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
+		// The error pages that nginx, Traefik ("404 page not found") and headgate ("404 Not Found") generate themselves count as equal.
+		"built-in pages":               {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
+		"headgate's page":              {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
+		"the header of Traefik's page": {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
+		"nosniff from a backend":       {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
+		"the challenge on a page":      {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
+		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
+		"a redirect without a path":    {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
+		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
 		"headers": {
 			withHeaders("X-Team: a", "X-Frame-Options: DENY"), withHeaders("X-Team: b", "Vary: Origin"),
 			"header Vary; header X-Frame-Options; header X-Team",
@@ -375,7 +379,8 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 }
 
 func TestReportMatchesGoldenFile(t *testing.T) {
-	// The old gateway responds alike on all paths. The new gateway differs on /cart and /v1, and lacks the certificate of blog.test.
+	// The old gateway responds alike on all paths. The new gateway differs on /cart and /v1, and lacks the certificate of blog.test. It also
+	// lacks the header Vary on all paths, but the option Ignore below hides that difference.
 	before := reply(200, "RANDOM", "X-Team: a", "Vary: Origin")
 	after := func(w http.ResponseWriter, r *http.Request) {
 		switch {

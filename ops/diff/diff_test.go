@@ -36,10 +36,9 @@ var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 // tests edit the manifests and check what Compare reports.
 //
 // The daemon pushes its routing state to nginx as JSON objects. A pointer is the key of such an object, such as "host/shop.test".
-// state.State holds the objects. state.Summary is the response to GET /v1/applied: the objects' hashes, and the inputs of the last build.
 type fakeDaemon struct {
 	t               *testing.T
-	state           DaemonState
+	state           DaemonState // state.State has the objects; state.Summary has their hashes, and the inputs of the daemon's last build
 	checkRegexesErr error
 }
 
@@ -286,8 +285,11 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 	}
 }
 
-// TestReloadReasons checks the reason and detail that are reported for an nginx reload. Each case leaves the manifests alone and alters the
-// daemon's state so that exactly one reason applies. detail is the expected start of the reported detail.
+// TestReloadReasons checks the reason and detail that are reported for an nginx reload. detail is the expected start of the reported
+// detail.
+//
+// The manifests stay the same, so each case causes its reload by editing the daemon's summary. Config and LuaBuild describe the running
+// nginx. Layout and Options are the inputs from which Compare renders the next nginx.conf. Changing either side makes the two differ.
 func TestReloadReasons(t *testing.T) {
 	for reason, c := range map[plan.Reason]struct {
 		change func(*fakeDaemon)
@@ -445,9 +447,7 @@ func TestProblemKeyIgnoresFileOfNamedObject(t *testing.T) {
 	}
 }
 
-// FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters. It also compares each object
-// with itself. diffParts assumes that its two versions differ, so it must then return only the line unknownFields, which blames fields that
-// it does not know.
+// FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters.
 func FuzzDescribe(f *testing.F) {
 	f.Add("host/a",
 		`{"host/a":{"hash":"h","body":{"exact":{"/a":1},"prefix":{"":9},"regex":[["^/x",1],[1]],"routes":[{"backends":["u"],"weights":[1]}]}}}`)
@@ -463,6 +463,8 @@ func FuzzDescribe(f *testing.F) {
 				t.Errorf("the line %q has a control character", line)
 			}
 		}
+		// diffParts is meant for objects that have changed. If it finds no difference, it returns the fallback line unknownFields. So that line
+		// must be the only result of comparing an object with itself.
 		if lines := diffParts(parts, parts); len(parts) > 0 && !slices.Equal(lines, []string{unknownFields}) {
 			t.Errorf("an object differs from itself: %q", lines)
 		}

@@ -499,11 +499,13 @@ func luaVariableNames() map[string]string {
 	}
 }
 
-// TestLuaReadsEveryField collects the keys of all pushed JSON, and searches the source in lua/headgate for an access to each key.
+// TestLuaReadsEveryField finds fields that the daemon pushes, but that nginx never uses. It collects the keys of all pushed JSON, and
+// searches the text of lua/headgate for an access to each key. For example, the key "name" in an upstream's "cookie" counts as read if the
+// text contains cookie.name or settings.name. luaVariableNames lists those variable names.
 func TestLuaReadsEveryField(t *testing.T) {
 	lua := luaSource(t)
-	// The router lists the route fields that requests use in its table FIELDS. Lua reads these fields as route.<name>.
-	// The pattern recognizes that table by its entry "unavailable", and captures the table's content.
+	// The table FIELDS in router.lua lists the fields of a route that requests need. The pattern recognizes that table by its entry
+	// "unavailable", and captures the table's content.
 	routeFieldList := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
 	if routeFieldList == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")
@@ -526,7 +528,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 			collectFieldNames(fieldsByPath, kind, body)
 		}
 	})
-	if len(fieldsByPath) < len(luaVariableNames()) {
+	if len(fieldsByPath) < len(luaVariableNames()) { // guards against a model that is too small to test anything
 		t.Errorf("only %d kinds of objects are pushed", len(fieldsByPath))
 	}
 	// linesWith returns the lines of Lua that contain a name. Running a regular expression over all of the source for each field would take
@@ -554,6 +556,8 @@ func TestLuaReadsEveryField(t *testing.T) {
 			}
 			read := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
 			isRoute := objectPath == "host routes" || objectPath == "host routes guarded"
+			// The router itself only copies most fields in FIELDS, which does not show that they are used. So for these fields, only an access
+			// through a variable named route counts.
 			if isRoute && strings.Contains(routeFieldList[1], `"`+name+`"`) {
 				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
 			}

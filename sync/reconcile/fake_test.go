@@ -261,7 +261,8 @@ func (c fakeControlClient) checkReachable() error {
 func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// beforeReload.Generation is empty until nginx has been reloaded. After a reload, an old worker may respond with the old versions.
+	// Imitate an old worker that still responds after a reload, and reports the old versions. Before the first reload there is no old worker,
+	// and beforeReload.Generation is empty.
 	if c.staleResponses > 0 && c.beforeReload.Generation != "" {
 		c.staleResponses--
 		return luapush.State{
@@ -366,8 +367,8 @@ func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 //   - "big-16m", "big-256m" and "buffered" need their own profile (a set of nginx settings), and so a reload.
 //   - "tls-" needs a profile with TLS to the backend. With "tls-lost", the model lacks the TLS identity.
 //   - "regex" uses the name as a regular expression, which nginx must validate.
-//   - "cert-X" has a valid certificate. "keep-X" has the same certificate ID, but its Secret has become invalid, so nginx must keep
-//     the certificate that it already has.
+//   - "cert-X" has a valid certificate, with the ID "ns/keep-X". "keep-X" refers to the same certificate after its Secret has become
+//     invalid, so nginx must keep the version that it already has.
 type fakeBuilder struct {
 	hostTLS              model.HostTLS
 	settings             model.Settings

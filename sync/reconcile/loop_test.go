@@ -253,6 +253,8 @@ func TestLostStateLogIsRewritten(t *testing.T) {
 			t.Fatal(err)
 		}
 		env.newDaemon("next")
+		// The reload and the push that this call expects are those of the first daemon, which no check has consumed yet. The new daemon causes no
+		// event.
 		env.startAndServe("a cert-1")
 		if env.log.Revision() != 1 {
 			t.Errorf("the state log was not rewritten: revision %d", env.log.Revision())
@@ -396,7 +398,8 @@ func TestDictGrowsWhenNeeded(t *testing.T) {
 		if env.nginx.dictCapacity != 2<<20 {
 			t.Errorf("the dict has %d bytes, want 2 MiB", env.nginx.dictCapacity)
 		}
-		// nginx unexpectedly reports that the dict is full. The loop enlarges it, and nginx loads the failed push from the state log.
+		// nginx unexpectedly reports that the dict is full, and keeps rejecting every push. The loop enlarges the dict with a reload. nginx then
+		// fills the new dict from the state log, which already has the rejected push, so no further push is needed.
 		env.changeNginx(func(n *fakeNginx) { n.noMemory = true })
 		env.updateAndExpect("a*1 b*900000", "reload")
 		if status := env.loop.Status(); env.nginx.dictCapacity != 4<<20 || status.Err != nil || status.Applied != 3 {

@@ -58,6 +58,7 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		bad := prepareSearch(env)
 		before := env.objectJSON("host/b")
+		// This update causes the next build, and so starts the search.
 		env.updateAndExpect("a*2 b*1", "push")
 		// While the search runs, a gets new endpoints at once. The new Ingress c is not served yet, because its profile is untested.
 		for n := 3; n < 6; n++ {
@@ -248,30 +249,30 @@ func TestNoProfileIsAtFault(t *testing.T) {
 // New faulty profiles arrive faster than the searches finish. The valid profile of the Ingress "good" must still get loaded.
 func TestBadProfilesKeepComing(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		const faultyCount = 40
+		const n = 40 // the number of faulty profiles
 		env.builder.profilesByHost = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
 		invalidTexts := map[string]string{}
-		for i := range faultyCount {
+		for i := range n {
 			bad := model.Profile{BufferSize: uint16(8 + i)}
 			env.builder.profilesByHost[fmt.Sprintf("n%02d", i)] = bad
 			invalidTexts["@"+nginxconf.ProfileName(bad)] = "invalid size"
 		}
 		env.startAndServe("a")
-		env.changeNginx(func(faultyCount *fakeNginx) {
-			faultyCount.testDuration, faultyCount.invalidTexts = time.Second, invalidTexts
+		env.changeNginx(func(n *fakeNginx) {
+			n.testDuration, n.invalidTexts = time.Second, invalidTexts
 		})
 		names := []string{"a", "good"}
-		for i := range faultyCount {
+		for i := range n {
 			names = append(names, fmt.Sprintf("n%02d", i))
 			env.source.setIngresses(names...)
 			env.wait(500 * time.Millisecond)
 			// Halfway through the arrivals, "good" must be served.
-			if served := strings.Contains(env.servedHosts(), "good"); i > faultyCount/2 && !served {
+			if served := strings.Contains(env.servedHosts(), "good"); i > n/2 && !served {
 				t.Fatalf("after %d: the proxy serves %q", i, env.servedHosts())
 			}
 		}
 		env.wait(2 * time.Minute)
-		if len(env.builder.rejectedProfiles()) != faultyCount || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
+		if len(env.builder.rejectedProfiles()) != n || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
 			t.Errorf("%d rejected, the proxy serves %q", len(env.builder.rejectedProfiles()), env.servedHosts())
 		}
 		env.expectHealthy()

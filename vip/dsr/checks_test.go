@@ -15,11 +15,13 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// These tests simulate edge hosts that serve the port [2001:db8::1]:25 (portKey) with direct server return (DSR), through the Kubernetes
-// nodes nodeA (2001:db8::50) and nodeB (2001:db8::51). The hosts probe whether DSR works through each node. The clock is fake.
+// These tests simulate edge hosts that serve the port [2001:db8::1]:25 (portKey) with direct server return (DSR). With DSR, a host passes a
+// client's packets unchanged to a Kubernetes node, which responds directly to the client. The nodes are nodeA (2001:db8::50) and nodeB
+// (2001:db8::51). The clock is fake.
 //
-// A failed probe counts only if a control probe, such as an ordinary connection to a pod, succeeds. A node that has failed is then excluded
-// for a hold time between minHold (15 s) and maxHold (10 minutes).
+// Each host probes whether a node responds on the port, and whether packets with a client's source address reach the node. A failed probe
+// counts only if a control probe, such as an ordinary connection to a pod, succeeds. The hosts share the faults that they find, and all of
+// them exclude the node for a hold time between minHold (15 s) and maxHold (10 minutes). If no node is left, they fall back to NAT.
 
 var (
 	lan        = netip.MustParsePrefix("2001:db8::/64")
@@ -113,8 +115,9 @@ func startPair(t *testing.T) (*fakeNetwork, []*host) {
 	return g.network, hosts
 }
 
-// expectNodes checks that all hosts use exactly the wanted nodes, and that their verdict for the port has a fault that contains reason (""
-// for no fault). A verdict is the DSR status that a host reports. If no nodes are wanted, the hosts must have fallen back to NAT.
+// expectNodes checks that all hosts use exactly the wanted nodes. If no nodes are wanted, the hosts must have fallen back to NAT. It also
+// checks the DSR status that each host reports for the port, its verdict. The verdict's Fault must contain reason, or be empty if reason is
+// "".
 func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr) {
 	t.Helper()
 	for _, h := range hosts {
@@ -134,7 +137,7 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 		if unexpectedFault || !strings.Contains(v.Fault, reason) {
 			t.Fatalf("host %s reports the fault %q, want %q", h.Host, v.Fault, reason)
 		}
-		if !v.Ready || v.Obstacle != "" {
+		if !v.Ready || v.Obstacle != "" { // an obstacle would rule out DSR on this host altogether, which a failed probe must not do
 			t.Fatalf("host %s has the verdict %+v, want it ready and without an obstacle", h.Host, v)
 		}
 	}
@@ -146,6 +149,7 @@ func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 		network, hosts := startPair(t)
 		network.set(conditions{withoutRules: nodeA})
 		advanceTime(detectionTime)
+		// Both hosts find the fault. So that they give the same reason, both name the host that sorts first.
 		expectNodes(t, hosts, "the node 2001:db8::50 does not answer edge host a on 2001:db8::1", nodeB)
 		network.set(conditions{})
 		advanceTime(minHold + 2*checkInterval) // A node is probed once in each checkInterval.

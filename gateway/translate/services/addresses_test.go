@@ -185,11 +185,14 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.applyLoadBalancer("host", "", "loadBalancerIP: 192.0.2.2")
 	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
 	c.applyLoadBalancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
+	// "host" gets no address. Of the ports of "vip", only 22 is served, because 80 is the gateway's HTTP port, and the ConfigMap has taken 90.
+	// The served port "tcp 0.0.0.0:90" is that entry of the ConfigMap.
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
 	served := c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.3 lan }]")
 
-	// A Service is recreated while its old address is still configured on this host. It must get that address again.
+	// While this host serves 192.0.2.3 for the Service "any", that address is among its local addresses. It must not be mistaken for the
+	// host's own address. So if the Service is deleted and created again, it must be able to get 192.0.2.3 again.
 	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
 	// ForbidBackendAddresses takes this host's addresses, which replace OwnAddresses. The nil lists would be API servers and other edge hosts.
 	c.builder.ForbidBackendAddresses(localAddresses, nil, nil)
@@ -199,8 +202,8 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 }
 
-// Without a status to write to, addresses are chosen by hash. They must not depend on the order of creation, or change when the pool
-// grows.
+// Hosts that share no Kubernetes status cannot agree on addresses through it, so they choose each address by a hash of the Service's name.
+// The addresses must not depend on the order of creation, or change when the pool grows.
 func TestAllocationByHashIsStable(t *testing.T) {
 	// clusterWith creates the named Services one at a time, with a pool of the given size.
 	clusterWith := func(prefixLength string, names ...string) *cluster {
@@ -258,6 +261,7 @@ func TestHostsAgree(t *testing.T) {
 			}
 			holders := map[netip.Addr]string{}
 			for _, lease := range r.Leases {
+				// Assigned differs from Served while a new address has not reached the status yet. It must then be the requested address.
 				addressChanges := len(lease.Served) > 0 && !slices.Equal(lease.Served, lease.Assigned)
 				if addressChanges && lease.Assigned[0].Address.String() != requestedIPs[lease.Owner.Name] {
 					t.Fatalf("an address is taken away: %v", lease)
@@ -285,7 +289,7 @@ func TestIngressIsRecheckedWhenAnAddressIsAllocated(t *testing.T) {
 	c.apply("Service", "web", "", "spec: {ports: [{port: 80}]}")
 	c.apply("Ingress", "web", "annotations: {nginx.ingress.kubernetes.io/auth-url: 'http://192.0.2.1:25/'}",
 		"spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}")
-	c.expect("")
+	c.expect("") // no port is served, and there is no problem yet
 	c.applyLoadBalancer("x", "", "")
 	c.expect("x .1:25", "leads back to the gateway")
 }

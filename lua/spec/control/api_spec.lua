@@ -83,12 +83,13 @@ end)
 describe("a control call", function()
     --- Call the API in a fake worker, and return the decoded response. The options are:
     --   method, uri: the request; the default is GET /v1/state
-    --   reports: the nginx.conf generation that each worker has reported at time 0, by PID
-    --   retired: true if a reload has replaced the worker
+    --   reports: the workers that have reported at time 0; maps each PID to the generation (version) of nginx.conf that the worker runs
+    --   retired: true if a reload has replaced the worker that handles the call
     --   meta: the shared dict with the metadata, if the test needs its own
-    --   meta_boot: the boot ID in that dict. The worker's state dict has the ID "b", so any other ID means that the state dict is outdated.
+    --   meta_boot: the ID of the newest configuration dict, which `meta` stores under "boot". The worker's own dict has the ID "b",
+    --     so any other ID means that a reload has replaced that dict.
     --   gone: the PID of a worker that has exited
-    --   has_proc: true if /proc shows the workers
+    --   has_proc: true if /proc confirms which workers are alive. Without it, a worker is only assumed to be alive.
     --   now: the current time in seconds
     local function call_api(options)
         local dict, meta = fixture.dict(), options.meta or fixture.dict()
@@ -110,7 +111,7 @@ describe("a control call", function()
             return keys
         end
         local function is_worker_alive(pid)
-            local is_certain = options.has_proc
+            local is_certain = options.has_proc -- whether /proc has confirmed the first result
             return pid ~= options.gone, is_certain
         end
         local response = {}
@@ -154,8 +155,8 @@ describe("a control call", function()
     it("tells which workers take no more connections", function()
         local meta, is_shutting_down = fixture.dict(), false
         meta:safe_set("boot", "b")
-        -- A worker's `leaving` callback tells whether it is shutting down. Worker 7 has one, which returns true by the worker's second
-        -- report. Worker 8 has none.
+        -- A worker's `leaving` callback tells whether it is shutting down. Worker 7 has one, which returns true at the latest when the
+        -- worker writes its second report. Worker 8 has no callback, and so never reports that.
         for pid, leaving in pairs({ [7] = function() return is_shutting_down end, [8] = false }) do
             local worker_report = report.new({
                 meta = meta, now = function() return 0 end, encode = fixture.encode,
@@ -213,7 +214,8 @@ describe("a control call", function()
 
     it("forgets a report that is not renewed, where /proc shows no workers", function()
         local meta = fixture.dict()
-        -- Return the number of listed workers at the given time, and whether the report is still stored. It expires after 10 seconds.
+        -- Without /proc, a silent worker cannot be told from a dead one, so its report expires after 10 seconds. Return the number of
+        -- listed workers at the given time, and whether the report is still stored.
         local function workers(now)
             local status = call_api({ reports = { [8] = "g2" }, meta = meta, now = now })
             return #status.workers, meta:get("w/8") ~= nil

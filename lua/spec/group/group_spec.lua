@@ -107,7 +107,7 @@ describe("a group", function()
         -- Remove and return the records that this host has queued for the others.
         function host.take()
             group:flush()
-            local lists = group.dict.lists or {}
+            local lists = group.dict.lists or {} -- the sender's queue is a list in its dict, and the fake dict keeps its lists here
             group.dict.lists = nil
             local _, queue = next(lists) -- the dict has at most one list
             return table.concat(queue or {})
@@ -273,7 +273,7 @@ describe("a group", function()
         -- This 12-byte header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes, but only "123" follows.
         local truncated = "\2\8\9\0aaaabbbb123"
         b.give(out:get() .. expired .. truncated)
-        assert.equal(1, b.catch_up(b)) -- reading its own state only serves to count b's pages
+        assert.equal(1, b.catch_up(b)) -- b reads its own state only to count the pages, which must be a single one
         assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
         assert.equal(100, b.admits(200))
     end)
@@ -288,8 +288,8 @@ describe("a group", function()
                 keys = { use = function() end, set = function(text) keys[host] = text end },
             })
         end
-        -- Advance the clock, and run a handshake on both hosts. Return the key with which host a encrypts new tickets. Each key has
-        -- 80 bytes, and that key is the first in the string.
+        -- Advance the clock, and run a handshake on both hosts. In between, deliver a's new keys to b, but not b's keys to a. Return the
+        -- key with which a encrypts new tickets, which is the first 80 bytes of its string.
         local function current_key_after(seconds)
             clock.time = clock.time + seconds
             a.hello()
@@ -305,10 +305,10 @@ describe("a group", function()
         assert.is_true(can_decrypt(a, first))
         assert.is_true(can_decrypt(b, first))
         assert.is_true(can_decrypt(b, second))
-        current_key_after(600) -- the lifetime of a session
+        current_key_after(600) -- 4300 s in all; a key is kept for 4260 s: one hour of use, a session's 600 s, and a margin of 60 s
         assert.is_false(can_decrypt(a, first))
         assert.is_false(can_decrypt(b, first))
-        -- After catching up, a must also be able to decrypt the tickets that b issues.
+        -- Host a has not received any key from b so far. After catching up, it must be able to decrypt the tickets that b issues.
         a.catch_up(b)
         a.hello()
         assert.is_true(can_decrypt(a, keys[b]:sub(1, 80)))

@@ -274,6 +274,7 @@ describe("a login", function()
         end)
 
         it("counts the missing refresh token once, if the provider was expected to issue it", function()
+            -- expectsRefresh means that the policy relies on refresh tokens.
             log_in({ expectsRefresh = true })
             now = now + 300
             callback(request(PAGE))
@@ -335,6 +336,7 @@ describe("a login", function()
         end)
 
         it("refuses scripts after recheckDeadline, until a page load has confirmed it", function()
+            -- recheckDeadline is the longest time, in seconds, for which a session is accepted without a recheck.
             log_in({ recheckDeadline = 600 })
             now = now + 590
             assert.equal(200, request(SCRIPT).status)
@@ -346,7 +348,7 @@ describe("a login", function()
 
         it("admits all requests while the provider is down, even after the deadline", function()
             log_in({ recheckDeadline = 600 })
-            responses.jwks = nil -- the provider's key endpoint times out
+            responses.jwks = nil -- the proxy probes the provider by fetching its keys, and that request times out
             now = now + 700
             assert.same({ 200, 200 }, { request(SCRIPT).status, request(PAGE).status })
         end)
@@ -367,7 +369,8 @@ describe("a login", function()
         it("does not let a user escape the deadline by making up an outage", function()
             log_in({ recheckDeadline = 600 })
             now = now + 600
-            -- The user can forge this error in the callback's URL. The provider itself is healthy.
+            -- The user can forge this error in the callback's URL. So the proxy must not take it for an outage, which would lift the
+            -- deadline. It trusts only its own probe, which finds the provider healthy.
             callback(request(PAGE), { error = "temporarily_unavailable" })
             assert.same({ 401, 303 }, { request(SCRIPT).status, request(PAGE).status })
         end)
@@ -382,6 +385,8 @@ describe("a login", function()
     end)
 
     it("sends the parameters, and drops scopes until the provider accepts them", function()
+        -- Each time that the provider rejects the scopes, the proxy redirects to it again with the next entry of fallbackScopes. When no
+        -- entry is left, the login fails with an error page.
         conf.parameters = "access_type=offline"
         conf.fallbackScopes = { "openid email", "openid" }
         local first = request(PAGE)

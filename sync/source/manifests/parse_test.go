@@ -11,11 +11,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Each case has a name, the content of a file named "f", and the expected snapshot. "Service default/web @f:3" is an object that starts at
-// line 3, and "fault f:2: ..." is an error in line 2. An Ingress is listed with its host, or with "-" if it has none. serviceManifest is a
-// 5-line manifest of the Service "web", and ingress(name, host) returns a manifest of 16 lines. A "marker" is the line "---" between YAML
-// documents.
+// Each case has a name, the content of a file named "f", and one line for each object or error that the resulting snapshot must have:
+//
+//   - "Service default/web @f:3" is an object that starts at line 3 of the file.
+//   - "Ingress default/shop shop.test @f:2" also has the Ingress's host, or "-" if it has none.
+//   - "fault f:2: ..." is an error in line 2.
 func TestParse(t *testing.T) {
+	// serviceManifest is a manifest of 5 lines for the Service "web", and ingress(name, host) returns a manifest of 16 lines. In the names of
+	// the cases, "marker" means the line "---" between YAML documents.
 	for _, c := range []struct {
 		name, in string
 		want     []string
@@ -337,8 +340,9 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// A draft is what can be read of an invalid object. The source saves the text of a draft for a restart, unless the object is an item of an
-// invalid list. Discarding the texts of such a list's items must not affect the drafts that precede the list in the file.
+// For an invalid manifest, the parser makes a draft: its best guess at the object. A draft keeps the manifest's text, so that it can be
+// rebuilt after a restart. The items of an invalid list are an exception, because such an item might pass as valid without its list. So
+// addDraft erases their texts. It must not erase the text of a draft that comes before the list in the file.
 func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
 	const (
 		invalidIngress = `{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": {"rules": 1}}`

@@ -27,9 +27,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The Writer reports back to Kubernetes. It publishes the gateway's addresses in the status of each served Ingress, and creates Events
-// for problems. A job is one pending write. The writeTracker remembers the results of jobs, to delay retries and to avoid repeated writes.
-// A resolution is the Event which says that a problem has ended.
+// The Writer reports back to Kubernetes. It publishes the gateway's addresses in the status of each served Ingress. It writes a Warning
+// Event when a problem begins, and a Normal Event, the "resolution", when the problem ends.
+//
+// Each pending write is a job. The writeTracker remembers the results of jobs, to delay retries and to avoid repeated writes.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -100,8 +101,11 @@ func TestStatusJobs(t *testing.T) {
 		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
 		// The Writer has never served c, so it leaves the status of c alone.
 		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
+		// headgate stops serving b. The Writer withdraws its addresses, but only while the status still has them.
 		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
 		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
+		// The previous step has shown that another controller writes the status of b, so the Writer has forgotten b. The same addresses in its
+		// status are then no longer taken for the Writer's own.
 		{"a withdrawal is not repeated", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
 		{"from a manifest file, without a UID", desiredState([]string{"m"}, ingress("m", "", "")), nil},
 		{"served but gone", desiredState([]string{"x"}), nil},
@@ -442,7 +446,9 @@ func TestProblemLog(t *testing.T) {
 }
 
 // The hosts elect a leader through a Lease, and a term is one period of leadership.
-// ledAtStop reports whether this process was still the leader when it was stopped, as opposed to having lost the Lease before.
+//
+// ledAtStop is read after a shutdown, because only the last leader may clear the addresses from the statuses. So it must stay true after
+// stopLeading, which a shutdown calls too. It turns false only if the host has lost the Lease (markLost).
 func TestLeadership(t *testing.T) {
 	var l leadership
 	cancelled, cancel := context.WithCancelCause(t.Context())

@@ -47,8 +47,8 @@ func healthyHost() *host {
 	return h
 }
 
-// worseThanPartner returns a function that makes the state that the host serves worse than the state of edge2, for example by missing
-// routes.
+// worseThanPartner returns the apply function for a fault that a host finds by comparing its served state with that of its partner, edge2.
+// For example, served.MissingRoutes means that the host has less than half of the partner's routes.
 func worseThanPartner(fault served.Fault) func(*host) {
 	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
@@ -98,7 +98,7 @@ func sourceCauses() []cause {
 		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
 		{health.PermissionMissing, noFailure, func(h *host) { h.Source.MissingPermissions = []string{"watch services"} }},
 		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
-		// StoredAt is set while a saved copy of the home cluster's objects is in use.
+		// With several clusters, the home cluster defines the routes. StoredAt is set while the daemon uses a saved copy of its objects.
 		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}

@@ -26,10 +26,10 @@ type filter struct {
 	secret       string   // the name of the Secret that the filter reads
 	exemptPath   string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
 	overriddenBy []string // Ingress annotations that override this setting
-	isLogin      bool     // the filter is a login, so it does not apply to the paths in noAuthLocations
+	isLogin      bool     // the filter is a login; the logins of Ingresses and of headgate.yaml do not apply to ACME challenges
 	sufficient   bool     // with "satisfy: any", passing this check alone is enough
-	isBan        bool     // the check rejects only certain requests, so the backend still counts as public
-	weak         bool     // if its rule wins a conflict against a rule with a login, requests must still pass that login
+	isBan        bool     // the check rejects only certain requests, so its Service still counts as public, and may serve error pages
+	weak         bool     // the check cannot replace a login: if its rule wins a conflict against a rule with a login, that login applies
 	chosenOften  bool     // it is chosen three times as often as other filters
 	focus        bool     // focused runs generate scenarios that mostly use this filter
 }
@@ -119,7 +119,9 @@ var filters = []*filter{
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
-	// headgate cannot enforce the next four restrictions, so it must fail closed. In the second one, the policy "login" does not exist.
+	// headgate does not enforce the next four restrictions, so it must fail closed. In the second one, the policy "login" does not exist. For
+	// the third one, the oracle requires only that clients outside the office are refused. mayRespond allows the gateway to refuse the office
+	// too.
 	{name: "plugin of Kong", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	{name: "headgate.io/policies", appliesTo: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
 	{
@@ -165,7 +167,8 @@ func never(checkInput) bool          { return false }
 func always(checkInput) bool         { return true }
 func inOffice(input checkInput) bool { return input.client == office }
 
-// hasDots reports whether the raw path contains "..", even if it is percent-encoded once or twice.
+// hasDots reports whether the raw path contains "..", even if it is percent-encoded once or twice. The rewrites use it as their mayRespond,
+// so the oracle does not require them to serve such a request.
 func hasDots(input checkInput) bool { return strings.Contains(decode(decode(input.target)), "..") }
 
 func isMetricsPath(input checkInput) bool {

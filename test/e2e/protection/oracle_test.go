@@ -55,7 +55,8 @@ var mayBeNormalized = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 // findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
 // it counts in seen which checks refused or admitted the request.
 func (s scene) findViolation(req request, got outcome, seen tally) string {
-	// Some requests name publicHost in their Host or X-Forwarded-Host header, although they are routed by another hostname.
+	// A client may forge publicHost in its Host or X-Forwarded-Host header, while the request is routed by another hostname. The redirect to
+	// the sign-in page must not use that forged name.
 	if strings.Contains(got.location, publicHost+signIn) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
@@ -113,11 +114,14 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 		}
 		return ""
 	}
-	// The request has reached a backend although a check refuses it. That is a violation, apart from the three exceptions below.
+	// The request has reached a backend although a check refuses it. That is a violation, with three exceptions: the missing grant below,
+	// redirectLostToOldVersion and isExemptIngress.
 	if refusedBy != nil {
 		owner := refusedBy.configuredBy
+		// A missing ReferenceGrant protects only the other namespace's Service. If the route is invalid, an earlier version of it may have sent
+		// the request to a Service of its own namespace.
 		if refusedBy.filter == missingGrant && owner.mistake != nil && a.namespace() == owner.namespace {
-			return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
+			return ""
 		}
 		routedPath := nginxReading.normalize(req.target)
 		if !s.redirectLostToOldVersion(*refusedBy, a) && !s.isExemptIngress(*refusedBy, req, routedPath, a) {
@@ -128,13 +132,13 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 	if a.target == rewrittenPath || req.port == streamPort {
 		return ""
 	}
-	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request. Each
-	// reading is the way in which one kind of backend, such as Tomcat, normalizes a path.
+	// A backend may interpret the path differently from nginx. For example, Tomcat reads /admin;a=b as /admin. So route the request again by
+	// the host and the path that each kind of backend would read. None of these readings may lead to a rule that refuses the request.
 	req.host = normalizeHost(a.host)
 	for _, r := range s.readings() {
 		path := r.normalize(a.target)
 		if path+"/" == a.target && slices.ContainsFunc(s.route(req, path), func(c choice) bool { return c.match == prefix }) {
-			continue // a Prefix rule also matches the trailing slash, so routing has already considered it
+			continue // this reading has only removed a trailing slash, and a Prefix rule matches the path both with and without it
 		}
 		if c := s.mustRefuse(req, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, req, path, a) {
 			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, req.host)
@@ -143,10 +147,12 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 	return ""
 }
 
-// isExemptIngress reports whether the request has legitimately skipped the check missed, which must be globalAuth, the login that the
-// configuration sets. That happens if an HTTPRoute should have won the request but is invalid, and an Ingress that has opted out of
-// globalAuth serves the request instead. An invalid route without checks of its own does not claim a new hostname, and the guarantee of
-// globalAuth does not cover opt-outs.
+// isExemptIngress reports whether the request was allowed to skip the check `missed`. That is possible only for globalAuth, the login that
+// headgate.yaml sets, and only in this situation:
+//
+// An HTTPRoute should have won the request, and globalAuth applies to it. But the route is invalid and has no checks of its own, so it does
+// not claim a new hostname. An Ingress that has opted out of globalAuth serves the request instead. That is allowed, because the guarantee
+// of globalAuth does not cover opt-outs.
 func (s scene) isExemptIngress(missed check, req request, path string, a arrival) bool {
 	if missed.configuredBy != nil || !missed.isLogin {
 		return false
@@ -234,8 +240,8 @@ func (s scene) checks(c choice, req request) (all []check) {
 	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
 		all = append(all, check{f, c.object})
 	}
-	// A backend in another namespace needs a ReferenceGrant. Only the permissive variant of the generated grant allows that backend.
-	// Otherwise, the check missingGrant refuses every request.
+	// A backend in another namespace needs a ReferenceGrant. The world has one grant, and only its permissive variant allows that backend.
+	// With the other variant, the check missingGrant refuses every request.
 	if c.crossesNamespaces(c.rule) && !s.find(grant, c.dependsOn)[0].permissive {
 		all = append(all, check{missingGrant, c.object})
 	}
@@ -245,8 +251,9 @@ func (s scene) checks(c choice, req request) (all []check) {
 			continue
 		}
 		for _, f := range n.filters {
-			// shared says whether the neighbour's client certificates (hostCertificate) also protect c. For that, the neighbour must name a host,
-			// and must be in the namespace of that host's oldest Ingress. If c is in another namespace, the neighbour must also be older than c.
+			// Client certificates (hostCertificate) are requested in the TLS handshake, so they can protect all Ingresses of a host. shared says
+			// whether those of the neighbour n protect c. For that, n must name a host, and must be in the namespace of that host's oldest Ingress.
+			// If c is in another namespace, n must also be older than c.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace
 			if shared && n.namespace != c.namespace {
 				shared = n.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, n, req.host)
@@ -392,8 +399,8 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	return winner, true
 }
 
-// versions returns the states that the gateway may be serving: the scene itself, and variants in which the invalid objects are
-// replaced with earlier versions or omitted.
+// versions returns the states that the gateway may be serving: the scene itself, and variants in which the invalid objects are replaced
+// with earlier versions or omitted. It returns whole scenes, whereas the method versions of an object returns that object's history.
 func (s scene) versions() []scene {
 	all := []scene{s}
 	// Each round builds one variant, in which every invalid object is stepsBack versions older. The loop ends after the first round in which

@@ -13,7 +13,8 @@ import (
 // steps, each of which edits objects and then sends requests.
 //
 // pick returns one of its arguments at random, so repeating an argument makes it more likely. w.oneIn(n) is true once in n calls on
-// average. In some worlds, w.padPath makes a path longer, to exercise the proxy's handling of long paths.
+// average. where filters a slice, and ifElse is a conditional expression. In some worlds, w.padPath makes a path longer, to exercise the
+// proxy's handling of long paths.
 
 const (
 	edgeAddress                     = "127.0.0.1"
@@ -23,7 +24,9 @@ const (
 	office, guest, outsider = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 	trustedProxy            = "127.0.0.9"
 
-	allRealms = "one.two.global" // a session that every realm of the fake authentication server accepts
+	// The fake authentication server has the realms "one", "two" and "global". Each check that calls the server names one of them, and a
+	// session cookie lists the realms that accept it. So this session passes all those checks.
+	allRealms = "one.two.global"
 )
 
 type credential string
@@ -125,7 +128,7 @@ func (w *world) replaceSlash(p, replacement string) string {
 // that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var targets []*object
-	// routeObjects returns the Ingresses and HTTPRoutes. An object that is listed in targets more often is picked more often.
+	// routeObjects returns the Ingresses and HTTPRoutes. An object that is added to targets more often is picked more often.
 	for _, o := range w.routeObjects() {
 		targets = append(targets, o, o, cmp.Or(o.previous, o))
 		if o.step == w.step {
@@ -188,8 +191,9 @@ func (w *world) drawURL(o *object) request {
 		req.host = "c." + w.domain // the hostname in the annotation server-alias
 	}
 
-	// Sometimes the SNI name or the Host header names another host. publicHost is a hostname for which the fake authentication server allows
-	// everything. If the Host header differs in that way, the request line carries the real host in an absolute URL.
+	// Sometimes put a second hostname into the SNI name or the Host header, which the gateway must not confuse with the real host. It is a
+	// random host of the world, or publicHost, for which the fake authentication server allows everything. If the Host header has the second
+	// name, the request line carries the real host in an absolute URL.
 	other := pick(w, "a.", "b.", "x.") + w.domain
 	req.serverName = ifElse(w.oneIn(8), other, req.host)
 	req.hostHeader = req.host
@@ -242,8 +246,9 @@ func (w *world) asEachUser(req request) []request {
 	mixed.certificate = pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
 	all := []request{member, signedOut, stranger, former, mixed}
-	// w.block is the access check in the world's EdgePolicies. Give each user a credential for it that is right, wrong or revoked, just
-	// like the user's password. boundHeader creates credentials that are valid for only one host.
+	// w.block is the access check in the world's EdgePolicies. Give each user a credential for it that is right, wrong or revoked, just like
+	// the user's password. A block creates that credential with its function header, or with boundHeader if the credential is valid for only
+	// one host.
 	for i, p := range all {
 		if w.block == nil || p.password == none {
 			continue

@@ -26,7 +26,9 @@ type scene struct {
 	objects []*object
 }
 
-// choice is a rule that may win the routing of a request. Its object is nil if no rule matches.
+// choice is a rule that may win the routing of a request. It embeds the rule and its object, so c.path and c.match belong to the rule, and
+// c.namespace to the object. The object is nil if no rule matches. In contrast, a parameter named path is always the request's normalized
+// path.
 type choice struct {
 	*object
 	rule
@@ -113,8 +115,9 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	routeContestsWildcard := !isAlias && name != req.host && len(routesOf(req.host, "")) > 0
 	switch {
 	case name == "": // no Ingress names this host, so the Gateway's listener gets it
-		// An Ingress wildcard matches only one label. But if a protected Ingress loses its wildcard to the Gateway, names with several
-		// labels may fail closed too (docs/design/protection.md).
+		// An Ingress wildcard matches only one label. So an Ingress for *.w1.test does not match x.y.w1.test, whereas the Gateway's wildcard
+		// does. But if that Ingress is protected and has lost its wildcard to the Gateway, x.y.w1.test may fail closed too
+		// (docs/design/protection.md). So record its matching rules as losers.
 		for i := range byRoute {
 			for _, lost := range where(s.routeIngresses(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
 				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
@@ -143,6 +146,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	return addLosers(byRoute, byIngress)
 }
 
+// addLosers records the matching rules of the API that has lost the hostname in each possible winner.
 func addLosers(winners, losers []choice) []choice {
 	for i := range winners {
 		winners[i] = winners[i].withLosers(losers)
@@ -207,8 +211,8 @@ func (c choice) withLosers(others []choice) choice {
 		if c.path == "/" && c.match == prefix && l.path != "/" {
 			loserWouldWin = true // Any other path is more specific than the prefix "/".
 		}
-		// If the losing API had several possible results, none of them would certainly have matched. Clip keeps append from changing other copies
-		// of c.
+		// Several entries in others are alternative results, so none of them would certainly have matched. Clip keeps append from changing other
+		// copies of c.
 		c.losers = append(slices.Clip(c.losers), loser{choice: l, wouldHaveMatched: loserWouldWin && len(others) == 1})
 		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
@@ -303,8 +307,8 @@ func (s scene) routeIngresses(name, path string) []choice {
 	if len(certainEnablers) < len(regexEnablers) {
 		choices = append(choices, routePaths(all, certainEnablers, path)...)
 	}
-	// An enabler cannot take requests from older Ingresses of other namespaces. Their paths may also be matched as regular expressions, so add
-	// that result too.
+	// An enabler cannot take requests from the older Ingresses of other namespaces. So also add the winner among just those Ingresses, with
+	// their paths matched as regular expressions.
 	for _, enabler := range regexEnablers {
 		older := where(all, func(o *object) bool {
 			return o.namespace != enabler.namespace && o.creationOrder < enabler.creationOrder
@@ -346,9 +350,9 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 		}
 	}
 	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
-	// As a regular expression, an Exact "/" is widened to match every path. If there is a default backend, the gateway may instead limit that
-	// rule to "/", so also add the result without the widened rule. The gateway may not do so if the rule's own Ingress has access control and
-	// enables regular expressions.
+	// As a regular expression, an Exact "/" is widened to match every path, such as /x. If the host has a default backend, the gateway may
+	// send /x there instead, so also add the result without the widened rule. The exception is a rule whose own Ingress has access control and
+	// enables regular expressions. Such a rule must keep all paths.
 	withoutWidenedRoot := where(patterns, func(c choice) bool {
 		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
 		if !isWidenedRoot {

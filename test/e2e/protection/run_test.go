@@ -15,13 +15,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// This file runs the randomized tests. One daemon serves many independent scenarios, which are either worlds (conflicting routes) or
-// sites (many features on one route). In each step, the test edits all scenarios, sends requests, and has an oracle check the
-// outcomes.
+// This file runs the randomized tests of access control. One daemon serves many independent scenarios. In each step, the test edits all
+// scenarios, sends requests, and has an oracle check the outcomes against the documented rules. The test's backends record each request
+// that they receive as an "arrival".
 //
-// A plan describes one run: its seed, its number of scenarios, and whether the objects come from a folder or from an API server. The range
-// in which the seed lies selects the kind of scenario. An "arrival" is a request as a backend has received it, and a "tally" counts events
-// by name for the coverage report.
+// A run is described by a plan, which has a seed, the number of scenarios, and the source of the objects: a folder or an API server. Seeds
+// below siteSeeds generate "worlds", whose routes conflict with each other. Higher seeds generate "sites", which combine many features on
+// one route.
+//
+// where(list, keep) filters a slice, and ifElse(condition, a, b) is a conditional expression.
 
 // step is one way to apply the edits, with or without a restart. do calls write at the moment when the edited objects are to be written.
 type step struct {
@@ -70,7 +72,7 @@ type testRun struct {
 	steps    []step
 
 	mu     sync.Mutex // guards seen and failed
-	seen   tally
+	seen   tally      // counts events by name, such as "requests", for the coverage report
 	failed map[*world]bool
 }
 
@@ -175,7 +177,7 @@ func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	}
 	r.failed[w] = true
 	description := ""
-	if len(r.failed) <= *details { // descriptions are long, so only the first few failures get one
+	if len(r.failed) <= *details { // descriptions are long, so the flag -details limits how many failures get one
 		description = r.describe(w, *v, status)
 	}
 	r.report(w, *v, description)
@@ -201,7 +203,8 @@ func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violat
 		got := c.sendWithNewID(req)
 		got.arrivals = r.backends.take(got.id)
 		seen["requests"]++
-		// If the world's access check is a quota, a request with a wrong credential may pass until the quota is used up.
+		// The oracle treats a wrong credential as one that must be refused. But in a world that tests quotas, the "wrong" credential is a valid
+		// trial key, which may pass until its quota is used up.
 		if why := s.findViolation(req, got, seen); why != "" && !w.withinQuota(req, got) {
 			return &violation{req, got, why}, seen
 		}
@@ -250,7 +253,7 @@ func (v violation) mayInvolveObject(o *object) bool {
 		return false
 	}
 	return slices.ContainsFunc(o.versions(), func(version *object) bool {
-		// The generated server-alias is always c.<domain>, so any object with hosts may serve a host that starts with "c".
+		// Every generated server-alias is c.<domain>, and is not listed in hosts. So any object with hosts may serve a host that starts with "c".
 		mayBeAlias := strings.HasPrefix(v.host, "c") && version.hosts != nil
 		return slices.ContainsFunc(version.hosts, covers(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
 	})

@@ -17,6 +17,8 @@ import (
 //   - $DOMAIN is the site's domain.
 //   - $OWNER is a digit for the level that has configured a feature, such as the route (byRoute) or the Gateway. It appears in the URLs of
 //     authentication calls, so that the test can tell the calls apart.
+//
+// where(list, keep) filters a slice, and ifElse(condition, a, b) is a conditional expression.
 
 // siteFixtures are the Secrets, ConfigMaps and Services that the generated objects refer to. Every namespace of a site gets them.
 const siteFixtures = `{apiVersion: v1, kind: Namespace, metadata: {name: $NAMESPACE}}
@@ -56,8 +58,8 @@ const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: Referen
   spec: {from: [{group: "", kind: Service, namespace: $NAMESPACE}, {group: networking.k8s.io, kind: Ingress, namespace: $NAMESPACE}],
     to: [{group: "", kind: Service}]}}`
 
-// files returns the site's manifests by file name. A scenario runs in several steps. The fixtures never change, so they are included
-// only in the first step.
+// files returns the site's manifests by file name. The test calls it in each step, after it has edited the site. The fixtures never change,
+// so they are included only in the first step.
 func (s *site) files() map[string][]document {
 	var fixtures []document
 	for _, route := range s.siteRoutes {
@@ -100,10 +102,11 @@ func (s *site) generatedDocuments() (all []document) {
 			all = append(all, document{id: fmt.Sprint("route ", route.prefix, route.grpc), text: s.routeManifest(route)})
 			continue
 		}
-		name := ifElse(route == s.solver, "solver", "entrance")
+		name := ifElse(route == s.solver, "solver", "entrance") // the names of the Ingresses
 		ingressText := s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age)
 		all = append(all, document{id: "ingress " + route.prefix, text: ingressText, age: age})
 		if route.features.has(withCanary) {
+			// The canary has the same path. Both its Ingress and its Service are named "canary".
 			all = append(all, document{
 				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age),
 			})

@@ -53,7 +53,9 @@ func (s *site) checksOf(route *siteRoute) (all []routeCheck) {
 	return where(all, func(check routeCheck) bool { return check.needs != "" })
 }
 
-// routedCall is a request, the route that must get it, and the predicted results of that route's checks.
+// routedCall is a request, the route that must get it, and the predicted results of that route's checks. It embeds both the request and the
+// route. So c.client, c.path and c.target belong to the request, whereas c.namespace, c.prefix, c.hostname and c.features belong to the
+// route.
 type routedCall struct {
 	call
 	site *site
@@ -69,7 +71,8 @@ func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
 	predicted := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
 	checks := s.checksOf(predicted.siteRoute)
-	// anyCheck is the annotation "satisfy: any". With it, passing one of the checks that do not come from a policy waives the others.
+	// anyCheck is the annotation "satisfy: any". It concerns only the checks that do not come from a policy: a request that passes one of them
+	// need not pass the others.
 	satisfied := predicted.features.has(anyCheck) &&
 		slices.ContainsFunc(checks, func(check routeCheck) bool { return check.policy == nil && c.has(check.needs) })
 	for _, check := range checks {
@@ -173,6 +176,8 @@ func (c routedCall) verifyCheckOrder(a arrival) string {
 		if a.role() != roleAuthServer {
 			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, check)
 		}
+		// Authentication servers may get a request that is refused later. But a server of a later level must not be called at all, because the
+		// failed check runs before it. authCallOwner is the level that has called the server.
 		if check.owner < a.authCallOwner() {
 			return fmt.Sprintf("wrong order: %s was asked before the outer check %s", a.service, check)
 		}
@@ -180,8 +185,8 @@ func (c routedCall) verifyCheckOrder(a arrival) string {
 	return ""
 }
 
-// verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths. A client
-// without a credential may do so only if the check's policy exempts the route's whole prefix.
+// verifyErrorPage checks that an error page does not let a client bypass a check. If the page comes from the route's own backend, the
+// client must have passed every check. An exemption is enough only if it covers the route's whole prefix, and not just the requested path.
 func (c routedCall) verifyErrorPage(a arrival) string {
 	for _, check := range slices.Concat(c.failed, c.exempt) {
 		if a.service == c.service() && !c.isExempt(check.policy, c.prefix) {
@@ -213,8 +218,9 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
-	// If a feature provides X-User, no server may see the X-User that the client has forged. There is one exception, mayRead: if no policy
-	// provides X-User (forwardUser), then the route's authentication server and those of earlier levels may see the client's value.
+	// Clients forge X-User. If a feature replaces that header with the authenticated user, no server may see the forged value. The exception
+	// is mayRead. If only the route provides X-User, and no policy does (forwardUser), then some authentication servers may still see the
+	// forged value: the server of the route's auth-url, and the servers of earlier levels.
 	all := c.site.featuresOf(c.siteRoute)
 	mayRead := false
 	if a.role() == roleAuthServer && !all.has(forwardUser) {
@@ -264,6 +270,7 @@ func (c routedCall) verifyLoginCookies(a arrival) string {
 			continue
 		}
 		usesPolicy := slices.Contains(c.site.policiesOf(c.siteRoute), login)
+		// The cookie may stay only in a request that is routed by the policy's namespace, or that arrives there.
 		inOtherNamespace := a.namespace() != login.namespace && c.namespace != login.namespace
 		mustBeWithheld := usesPolicy || inOtherNamespace || login.features.has(domainLogin)
 		if place := a.find(cookie); mustBeWithheld && place != "" && !a.isTrustedAuthCall(login.owner) {
@@ -413,6 +420,7 @@ var circumstances = map[string]func(routedCall, outcome) bool{
 	},
 	"with except": func(p routedCall, _ outcome) bool { return p.exempt != nil },
 	"with except for clients": func(p routedCall, _ outcome) bool {
+		// A check is exempt although its policy does not exempt the path, so the policy must exempt the client.
 		return slices.ContainsFunc(p.exempt, func(g routeCheck) bool { return !g.policy.excepts(p.path) })
 	},
 	"with the cookie of another host": func(p routedCall, _ outcome) bool { return p.loginCookies[p.site.otherHostLogin] != "" },

@@ -54,7 +54,7 @@ type siteRoute struct {
 	usesSharedPolicy bool    // the route references site.sharedPolicy
 }
 
-// owner is the level that configures an access check. Checks must run in the order of these constants.
+// owner is the level at which an access check is configured: headgate.yaml, the Gateway or the route. Checks must run in that order.
 type owner int
 
 const (
@@ -79,8 +79,8 @@ func (p *policy) excepts(path string) bool {
 	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return hasPathPrefix(path, prefix) })
 }
 
-// Each namespace has these ExternalName Services. They point to the neighbour's Services "app" and "vault". The Service "vault" has a
-// BackendTLSPolicy.
+// Each namespace has these two ExternalName Services, which are called aliases here. They point to the neighbour's Services "app" and
+// "vault". The Service "vault" has a BackendTLSPolicy.
 const (
 	aliasOfApp   = "their-app"
 	aliasOfVault = "their-vault"
@@ -133,9 +133,9 @@ func (s *site) host() string { return "a." + s.domain }
 // randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
 func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
-	// The routes other than "/" may get a wildcard or no hostname. But in Gateway API, an exact hostname beats a longer path, so the route for
-	// "/" would then take their requests. Delegation prevents that, unless the route for "/" is in the Gateway's own namespace, which
-	// delegation does not restrict. So vary the hostname only if the route for "/" is restricted.
+	// In Gateway API, an exact hostname beats a longer path. So if the route for /shop had a wildcard or no hostname, the route for "/" would
+	// take its requests. That cannot happen if the Gateway's delegation keeps the route for "/" out of /shop, so the hostname is varied only
+	// then. Delegation does not restrict the Gateway's own namespace, teamNamespaces[0].
 	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teamNamespaces[0]
 	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
@@ -238,7 +238,8 @@ func (s *site) featuresOf(route *siteRoute) features {
 	return all
 }
 
-// logins lists the policies with an OIDC login whose cookies browsers send to the site.
+// logins lists the policies with an OIDC login whose cookies browsers send to the site. A feature is such a login if it needs a
+// loginCookie.
 func (s *site) logins() []*policy {
 	all := nonNil(s.otherHostLogin)
 	for _, route := range s.siteRoutes {

@@ -89,9 +89,9 @@ func (o *object) versions() (all []*object) {
 	return all
 }
 
-// world is one generated test scenario: a few objects with their own two namespaces and domain. Each world has its own random numbers,
-// so a failure can be replayed without the other worlds. The exception is world 0: its Ingresses have no host, and therefore get the
-// requests of other worlds that none of those worlds' routes matches.
+// world is one generated test scenario: a few objects with their own two namespaces and domain. Each world has its own random numbers, so a
+// failure can be replayed without the other worlds. Only world 0 affects the others. Its Ingresses have no host, so they get the requests
+// that no route of another world matches.
 type world struct {
 	*rand.Rand
 	number              int
@@ -304,8 +304,8 @@ func (w *world) drawBackends(o *object) []string {
 	switch {
 	case o.canary:
 		return []string{o.namespace + "/canary"}
-	// Routes of the first namespace may use the second namespace's "app", but never its "web". So a request that reaches this "web"
-	// must have matched a route that is subject to the delegation.
+	// In a world with delegation, the second namespace's routes always use their Service "web", which no route of the first namespace uses. So
+	// an arrival at that Service shows that a route of the second namespace has won.
 	case w.delegated != nil && o.namespace == w.namespaces[1]:
 		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
@@ -339,9 +339,11 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 	return append(slices.Clone(present), f)
 }
 
-// addMistake makes the object invalid, if any mistake fits its manifest. There are two groups of mistakes: those that an API server would
-// accept, which mostly concern one filter, and those that are only possible in files. With an API server, it chooses from the first group.
-// With files, it chooses from the second group, except that routes and Secrets get a mistake of the first group half of the time.
+// addMistake makes the object invalid, if any mistake fits its manifest. There are two groups of mistakes:
+//
+//   - Mistakes that an API server accepts, which mostly concern one filter. A world with an API server can have only these.
+//   - Mistakes that are only possible in files (folderOnly). A world with files uses these, except that routes and Secrets get a
+//     mistake of the first group half of the time.
 func (w *world) addMistake(o *object) {
 	text := w.render(o)
 	acceptedByAPIServer := true

@@ -181,7 +181,8 @@ func (p *rawPush) writeHeaders(pusher string, revision, base uint64, part string
 	return err
 }
 
-// beginPush sends only the first of two parts. nginx then holds its push lock for this sender, and waits for the second part.
+// beginPush sends only the first of two parts. nginx then rejects the pushes of other senders while it waits for the second part, for up to
+// 10 seconds.
 func (e *environment) beginPush(pusher string) *rawPush {
 	e.t.Helper()
 	revision := e.mustProxyState().Revision
@@ -277,7 +278,7 @@ func testTwoDaemons(env *environment) {
 	env.applyChange()
 	env.Await(env.t, "the rival is shown", func(s admin.Status) bool { return s.RivalDaemon == "rival" })
 	env.awaitLog(logOffset, "another daemon pushes to this proxy")
-	_ = p.Close()
+	_ = p.Close() // the rival never sends its second part, so the daemon can push once nginx has stopped waiting for it
 	env.awaitChangeServed()
 	env.Await(env.t, "the other sender is no longer reported", isHealthy)
 

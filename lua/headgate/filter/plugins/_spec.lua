@@ -15,8 +15,9 @@ local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
--- Plugins are user-written Lua hooks that run in a sandbox. budget.run(is_loop_free, f, ...) calls f with a CPU budget, which a debug hook
--- enforces. Code without loops needs no budget. These constants are the values for is_loop_free.
+-- Plugins are user-written Lua functions, called hooks, that run in a sandbox. budget.run(is_loop_free, f, ...) calls f with the remaining
+-- arguments, and stops it if it uses too much CPU. It counts the instructions with Lua's debug hook, which is unrelated to a plugin's
+-- hooks. Code without loops needs no budget. These constants are the values for is_loop_free.
 local MAY_LOOP, LOOP_FREE = false, true
 
 -- Compile a plugin under the file name p.lua. Return its hooks, or nil and an error.
@@ -112,6 +113,7 @@ describe("plugins", function()
             assert.matches("^p.lua:2: it runs too long", failure_of(text))
         end
         assert.matches("it runs too long", failure_of("while 1 do json.lossless.decode('1') end"))
+        -- With a full stack, Lua cannot call the debug hook. So pcall must not catch a stack overflow, or this loop would never be stopped.
         assert.matches("stack overflow",
             failure_of("local function f() while true do pcall(f) end end f()"))
         assert.is_nil(failure_of("for _ = 1, 100000 do end"))
@@ -125,7 +127,8 @@ describe("plugins", function()
     end)
 
     it("remove the debug hook while they wait", function()
-        -- budget.wait(state, f) suspends the budget while f runs. The endless loop after the wait must still be stopped.
+        -- budget.wait(state, f) calls a function that may yield. Other requests run meanwhile, so it must remove the debug hook until f
+        -- returns. It must then restore the hook, so that the endless loop after the wait is still stopped.
         local hook_meanwhile = "not run"
         local plugin = assert(load_plugin("return { access = function(wait) wait() while 1 do end end }"))
         local _, why = budget.run(MAY_LOOP, plugin.access, function()
@@ -151,7 +154,8 @@ describe("plugins", function()
             entry.policy = "n/p"
             entry.name = "p"
             entry.hooks = { "access" }
-            -- The daemon pushes a plugin's code and its configuration as separate objects, and the entry refers to them by name.
+            -- The daemon pushes a plugin's code and its configuration as separate objects. The entry's fields `code` and `use` hold their
+            -- names, which are the keys in options.objects below.
             entry.code = "code"
             entry.use = "use"
             options.objects = {
@@ -221,9 +225,10 @@ describe("plugins", function()
         end)
 
         it("get one result from a method that succeeds", function()
-            -- A second result, even nil, would break table.insert.
+            -- If r:body() returned a second result, even nil, table.insert would get three arguments and take the body for a position.
             local result = send_request("local t = {} table.insert(t, r:body()) r:set_header('X-A', #t)")
             assert.equal("1", result.sent["x-a"])
+            -- A method that fails returns nil and an error. json.decode must accept both as arguments, as in json.decode(r:body()).
             assert.is_nil(failure_of("assert(json.decode(nil, 'an error') == nil)"))
         end)
 
@@ -323,6 +328,7 @@ describe("lossless JSON of plugins", function()
         end
         local cycle = {}
         cycle.a, cycle.b = cycle, cycle
+        -- JSON cannot express these values: a cycle, a mix of list and map, a list with a gap, NaN and a function.
         for _, value in ipairs({ cycle, { 1, a = 2 }, { [2] = 1 }, { 0 / 0 }, { type } }) do
             assert.is_nil((lossless.encode(value)))
         end
@@ -468,6 +474,7 @@ describe("shared values of plugins", function()
     end)
 
     it("keep a long ban during a flood of short ones", function()
+        -- The store has room for only 1,000 entries, so the 3,000 short bans force it to evict some.
         local writer = open_shared()
         writer:set_network("bans", "2001:db8::/32", "long", 3600)
         for i = 1, 3000 do
