@@ -106,8 +106,9 @@ func startLegacyServer(
 	}
 }
 
-// The test sends 20 queries before a key rotation and 20 after it. Connections must be reused, but not across the rotation.
-// Each connection needs a full key exchange, which keeps recorded traffic confidential if the gossip key leaks later.
+// The test sends 20 queries before a key rotation and 20 after it. Connections must be reused, but not across the rotation. Each connection
+// must have a full key exchange (CurveID is set) and no session resumption. That keeps recorded traffic confidential if the gossip key
+// leaks later.
 func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.join(t.Context(), b.Address())
@@ -200,7 +201,8 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 	}
 }
 
-// The legacy protocol may be used only if each host's metadata lists the other host as a legacy member.
+// A query may use the legacy protocol only if both hosts believe that the other is a legacy member. The three queries below cover: both
+// believe so, only the sender does, and neither does.
 func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	a, b := startEchoPair(t)
 	// The mock server lets b handle each request, as one that comes from a.
@@ -232,7 +234,7 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	a, b := startEchoPair(t)
 	a.setMember("b", b.Address(), legacyMeta)
-	// A hello in the legacy protocol reveals that b supports TLS. The query after it must then succeed.
+	// Send a hello in the legacy protocol. The response must reveal that b supports TLS, and an ordinary query must then succeed.
 	caller, hello := a.prepareRequest(request{Op: opHello})
 	if _, _, err := caller.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
 		t.Errorf("two current hosts use the legacy protocol: %v", err)
@@ -240,9 +242,9 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 
-	// A server that supports TLS begins its random bytes with tlsMarker. This mock stands between a and b as an attacker: it sends random
-	// bytes without the marker to a, and claims that b has accepted the request (the verdict welcome). Both hosts derive their key from the
-	// random bytes, so their keys differ, and a must reject the response.
+	// A server that supports TLS says so by beginning its random bytes with tlsMarker. This mock plays an attacker between a and b, who wants
+	// to hide that. It sends random bytes without the marker to a, lets b build the response, and marks that response as accepted (welcome).
+	// But each host derives its key from the random bytes that it has seen. The two keys therefore differ, and a must reject the response.
 	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
 		withMarker := append([]byte(tlsMarker), random[len(tlsMarker):]...) // the bytes that b itself would have sent
 		response := b.replyLegacy("a", withMarker, e)
@@ -260,8 +262,8 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	}
 }
 
-// Before the first legacy query, a hello verifies the member. Here the member responds to the hello and to one query, and then fails.
-// After the failed second query, the remaining two attempts must get no further than a new hello.
+// Before the first legacy query, a hello verifies the member. The test makes four queries. The member responds only to the hello and the
+// first query, so the second query fails. The third and the fourth must then each start with a new hello, and stop when it fails.
 func TestALegacyMemberMustAnswerAHelloAgainAfterAFailure(t *testing.T) {
 	a, b := startEchoPair(t)
 	responses := 0

@@ -98,7 +98,8 @@ func (h *testHost) memberNames() string {
 	return strings.Join(names, " ")
 }
 
-// hasCondition reports whether the host's status lists a condition (a problem with a peer) of kind k whose message contains text.
+// hasCondition reports whether the host's status lists a condition of kind k whose message contains text. A condition is a current problem
+// with another host, such as Unreachable.
 func (h *testHost) hasCondition(k Kind, text string) bool {
 	return slices.ContainsFunc(h.Status().Conditions, func(c Condition) bool { return c.Kind == k && strings.Contains(c.Message, text) })
 }
@@ -149,8 +150,8 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	secret := NewSecret()
 	peerAddress := reserveAddress(t)
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) {
-		// a knows its peer only by the name edge.test, without a port. A host then assumes that the peer uses the same port as itself. So a binds
-		// the peer's port, on another loopback address.
+		// Host a knows its peer only by the name edge.test, without a port. A host then assumes that the peer listens on the same port as itself.
+		// So host a must use the peer's port number, on another loopback address.
 		c.Peers = []string{"edge.test"}
 		c.Lookup = fakeResolver(t, peerAddress.Addr())
 		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), peerAddress.Port())
@@ -164,14 +165,14 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	waitForMembers(t, "a", a)
 	b = startHost(t, hostSpec{"b", secret, bindToPeerAddress})
 	waitForMembers(t, "a b", a, b)
-	// The peer was absent twice. Only the start and the end of an absence may be logged, not every retry.
+	// The peer was absent twice. Only the start and the end of each absence may be logged, which makes at most four lines.
 	if n := strings.Count(a.log.String(), "condition=Unreachable"); n > 4 {
 		t.Errorf("%d lines about one absent peer:\n%s", n, a.log)
 	}
 }
 
-// An attempt to join a peer can take seconds to fail, and meanwhile that peer may join this host by itself. The host must not record the
-// failure then. It never tries to join an existing member again, so nothing would clear the condition.
+// Host a's attempt to join b can take seconds to fail. Meanwhile, b may join a by itself. Host a must then not report b as unreachable: it
+// never tries to join an existing member again, so nothing would ever clear that condition.
 func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {
 	address := reserveAddress(t)
 	a := startHost(t, hostSpec{name: "a", secret: NewSecret()})
@@ -183,9 +184,9 @@ func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {
 	}
 }
 
-// reserveAddress returns an address on 127.0.0.3 that stays free while a test stops and restarts a host there.
-// It keeps the same port bound on 127.0.0.4 until the test ends. The kernel therefore gives the port neither to a wildcard listener
-// nor to another call of this function. No other code binds to 127.0.0.3.
+// reserveAddress returns an address on 127.0.0.3 that stays free while a test stops and restarts a host there. No other code binds to
+// 127.0.0.3, so only a wildcard listener or another call of this function could take the port. To prevent both, the function keeps the same
+// port number bound on 127.0.0.4 until the test ends.
 func reserveAddress(t *testing.T) netip.AddrPort {
 	t.Helper()
 	// A host needs its port for both TCP and UDP. Try again until a port is free for both.
@@ -343,7 +344,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		// Send memberlist's header with the group name, followed by zeros that cannot be decrypted.
+		// A memberlist packet starts with labelByte, the length of the group's name, and that name. The zeros after it cannot be decrypted.
 		packet := append([]byte{labelByte, byte(len(b.cfg.Cluster))}, b.cfg.Cluster...)
 		if _, err := conn.Write(append(packet, make([]byte, 60)...)); err != nil {
 			t.Fatal(err)
@@ -491,7 +492,8 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	c.stop()
 	waitForMembers(t, "a b", a, b)
 
-	// The hosts switch to the new key. The old key cannot be retired, and no second rotation can start, while c is away.
+	// The hosts start to use the new key (Used). But while c is away, they cannot retire the old key (Finished), and no second rotation can
+	// start.
 	rotation, err := a.RotateKey(t.Context())
 	if err != nil || !rotation.Used || rotation.Finished {
 		t.Fatalf("%+v, %v: want used and not finished", rotation, err)
@@ -510,8 +512,8 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	c.stop()
 	waitForMembers(t, "a b", a, b)
 
-	// Finish the rotation, which retires the old key.
-	late := startHost(t, hostSpec{name: "late", secret: secret}) // has no peers, so it never receives the new key
+	// FinishRotation retires the old key, even though c is away again.
+	late := startHost(t, hostSpec{name: "late", secret: secret}) // has no peers until its restart, so it never receives the new key
 	finished, err := a.FinishRotation(t.Context())
 	if err != nil || !finished.Finished {
 		t.Fatalf("got %+v, %v; want a finished rotation", finished, err)
@@ -547,6 +549,7 @@ func TestManuallyReplacedSecretSpreadsToOtherHosts(t *testing.T) {
 	a = startHost(t, hostSpec{"a", newSecret, func(c *Config) {
 		keepKeyring(c)
 		c.Peers = []string{b.Address().String()}
+		// `a` is still the stopped host here.
 		c.Bind = netip.AddrPortFrom(c.Bind.Addr(), a.Address().Port())
 	}})
 	waitForMembers(t, "a b", a, b)

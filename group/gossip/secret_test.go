@@ -166,8 +166,11 @@ func FuzzKeyring(f *testing.F) {
 	})
 }
 
-// Each call of startWith simulates a start of the daemon with the given configured secrets. The keyring file takes precedence, unless
-// the operator has changed the configured secret or the file is damaged.
+// A host's secrets have two sources: the operator's configuration, and the keyring file in which the host records key rotations. The
+// keyring file takes precedence, unless the operator has changed the configured secret or the file is damaged. In a keyring, Secrets[0] is
+// the secret in use.
+//
+// Each call of startWith simulates a start of the daemon with the given configured secrets.
 func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	first, second := NewSecret(), NewSecret()
 	path := filepath.Join(t.TempDir(), "keyring")
@@ -183,7 +186,8 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if k := startWith(first); k.Secrets[0] != first {
 		t.Error("a new keyring does not begin with the configured secret")
 	}
-	// Simulate a completed rotation from the first secret to the second.
+	// Simulate a completed rotation from the first secret to the second. Seed records that the configured secret was `first`, so a start with
+	// `first` does not count as a change by the operator.
 	rotated := keyring{Secrets: []Secret{second}, Seed: joinSecretIDs([]Secret{first}), Turn: 1}
 	rotated.retire(first.ID(), time.Unix(1000, 0).UTC())
 	if err := writeKeyring(path, rotated); err != nil {
@@ -207,6 +211,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if again := startWith(third); again.Turn != 2 {
 		t.Errorf("a restart with the same secret changed the keyring version to %d", again.Turn)
 	}
+	// The operator goes back to the first secret. That must undo its retirement.
 	if _, retired := startWith(first).retiredAt(first.ID()); retired {
 		t.Error("the operator has gone back to the first secret, but hosts that use it are still refused because it was once retired")
 	}

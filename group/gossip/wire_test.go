@@ -113,9 +113,9 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 	}
 }
 
-// Some log lines of memberlist become conditions, which are the problems that the gossip status shows. The expected value is "KIND PEER"
-// for a condition, "logged" for a line that goes to the log, and "" for a line that does neither. The test writes each line twice, and the
-// log may have it only once.
+// The memberlist library reports some problems only in its log, so headgate turns those lines into "conditions", which the gossip status
+// shows. The expected value is "KIND PEER" for a condition, "logged" for a line that goes to headgate's log, and "" for a line that is
+// dropped. The test writes each line twice, and the log may have it only once.
 func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	for line, want := range map[string]string{
 		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946": "WrongKey 10.0.0.3",
@@ -152,8 +152,9 @@ func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	}
 }
 
-// When two processes have the same host name, exactly one must lose the clash and refuse to serve. This must hold even if their ages are
-// only seconds apart, and whether or not they have refused before. instance is the ID that tells two processes apart.
+// When two processes have the same host name, exactly one must lose the clash and refuse to serve. losesClash(a, b) reports whether a loses
+// against b, and each process calls it for itself. The two results must differ even if the ages are only seconds apart, and whether or not
+// the processes have refused before. instance is the ID that tells two processes apart.
 func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		age := time.Duration(rapid.Int64Range(0, int64(1000*time.Second)).Draw(t, "ageA"))
@@ -202,8 +203,8 @@ func TestSplitPeer(t *testing.T) {
 	}
 }
 
-// Each step of a key rotation must be idempotent, and must never remove the key in use. The steps are: accept the new key in
-// addition to the old one, use the new key, and retire the old one. forgetKey removes a key that was only accepted.
+// A key rotation has three steps: accept the new key in addition to the old one, use the new key, and retire all other keys. forgetKey
+// undoes the first step. Each step must be idempotent, and must never remove the key in use.
 func TestStepsOfARotation(t *testing.T) {
 	oldSecret, newSecret := NewSecret(), NewSecret()
 	ring := keyring{Secrets: []Secret{oldSecret}, Seed: "s"}
@@ -228,6 +229,7 @@ func TestStepsOfARotation(t *testing.T) {
 	if _, err := acceptKey(ring, NewSecret()); err == nil {
 		t.Error("a third key is accepted before the rotation is finished")
 	}
+	// The old key is still in use, so it cannot be retired yet. The ID names the key to keep.
 	if _, err := retireOtherKeys(ring, newSecret.ID(), time.Now()); err == nil {
 		t.Error("the key in use is retired")
 	}

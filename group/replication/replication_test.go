@@ -19,7 +19,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// network is a simulated group of hosts named "0", "1" and so on, which replicate their usage of rate limits and quotas.
+// network is a simulated group of hosts named "0", "1" and so on. Each host's Replicator sends records to the other hosts, which say how
+// much of a limit a client has used. A rate record has an increment, which is useless once it is stale. A quota record has the host's total
+// for the current period, which must reach the other hosts eventually.
 type network struct {
 	mu       sync.Mutex
 	hosts    map[string]*host
@@ -27,8 +29,8 @@ type network struct {
 	messages int
 }
 
-// host is a Replicator together with fakes of its group.Channel and its Proxy.
-// The fake proxy sums the rate records that it receives, and keeps the highest count of each quota.
+// host is a Replicator together with fakes of its group.Channel and its Proxy. The fake proxy therefore sums the rate records that it
+// receives, but keeps the highest count of each quota.
 type host struct {
 	*Replicator
 	net         *network
@@ -92,9 +94,8 @@ func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err er
 	return w.Body.Bytes(), nil
 }
 
-// recordUsage queues a record, as the proxy does when a client uses a limit. amount is how much of the limit the client has used. In a rate
-// record, timeLimit is how long the record stays valid, here 60,000 ms. In a quota record, it is the end of the quota's period, which the
-// fake proxy ignores.
+// recordUsage queues a record, as the proxy does when a client uses a limit. The record's timeLimit of 60,000 matters only for a rate
+// record, where it is the validity in milliseconds. In a quota record, it is the end of the quota's period, which the fake proxy ignores.
 func (h *host) recordUsage(k recordKind, key string, amount uint32) {
 	h.net.withLock(func() {
 		h.queue = (&record{kind: k, key: key, amount: amount, timeLimit: 60_000}).appendTo(h.queue)
@@ -131,8 +132,8 @@ func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 	return nil
 }
 
-// ListRecords implements Proxy. It returns one page of this host's quotas, starting after the key in cursor. The page ends 100 bytes before
-// a message would be full. next is the cursor for the following page.
+// ListRecords implements Proxy. Another host calls it to catch up on quotas that it has missed. It returns one page of this host's quotas,
+// starting after the key in cursor. The page ends 100 bytes before a message would be full. next is the cursor for the following page.
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
@@ -237,9 +238,10 @@ func TestOlderReleaseIsRarelyRetried(t *testing.T) {
 	})
 }
 
-// The queue of host a holds maxPending records of each kind. The test gives it 1000 more quota records than that, and far more rate records
-// than fit into one message. The rate record with the highest amount ("heavy") must be sent first. The 1000 dropped quotas must still
-// arrive, because b then fetches a's full list of quotas.
+// Host a queues at most maxPending records of each kind. The test checks two overloads at once:
+//   - There are far more rate records than fit into one message. The one with the highest amount ("heavy") must be sent first.
+//   - There are 1000 more quota records than fit into the queue. The dropped quotas must still arrive, because b then fetches a's full
+//     list of quotas.
 func TestQueueOverflowPrioritizesHeavyClientsAndRecoversQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)

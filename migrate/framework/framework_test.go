@@ -17,9 +17,11 @@ import (
 // The framework converts another gateway's objects into Gateway API objects. It gives each object a verdict: "alike" if it will behave
 // the same, "different" if it will not, and "closed" if it will reject all requests because it may have unconverted access control.
 
-// fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts, rules and optionally a certificate. Each rule has a path,
-// and optionally an IP allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. The converter reads no other field. It
-// declares the field "colour" and the annotations acme.test/buffer-* as harmless, which means that they cannot restrict access.
+// fakeProduct returns a converter for a made-up gateway, whose kind Site has hosts, rules and optionally a certificate. Each rule has a
+// path. It may also have an IP allow-list ("clients"), a Secret, and a "suffix" that is appended to its backend's namespace.
+//
+// The converter reads no other field. The framework tracks which fields were read, and assumes that any unread field restricts access. The
+// exceptions are those that the converter declares as harmless: the field "colour" and the annotations acme.test/buffer-*.
 func fakeProduct() framework.Product {
 	return framework.Product{
 		Name: "Acme", Command: "acme", ClassNameHints: []string{"acme"},
@@ -175,8 +177,8 @@ func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	}
 }
 
-// Site b protects /admin. The rule of Site a must be closed ("x") if it has the same prefix, because it could otherwise take those requests
-// unprotected. The rule of Site b is always served ("-").
+// Site b protects /admin, and Site a has an unprotected rule. If that rule has the same prefix, it could take b's requests, so it must be
+// closed ("x"). The rule of Site b is always served ("-").
 func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
 		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"),
@@ -187,6 +189,7 @@ func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	}
 }
 
+// The input has the same Site twice. If the two versions differ, the framework cannot know which one is in force.
 func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	open := site("a", "", "rules: [{path: /}]")
 	restricted := site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")
@@ -205,8 +208,8 @@ func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	}
 }
 
-// Existing Gateway API objects are copied for headgate, under names that are still unused. The copies take over addresses and DNS
-// records only with TakeOver, and never carry Helm's ownership metadata.
+// Existing Gateway API objects are copied for headgate, under names that are still unused. By default, the originals keep serving, so the
+// copies must not claim their addresses and DNS records. With the option TakeOver, they do. A copy never carries Helm's ownership metadata.
 func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	input := []string{
 		gatewayAPI("Gateway", "main", "annotations: {cert-manager.io/issuer: acme, metallb.io/address-pool: public}",
@@ -240,6 +243,8 @@ func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	expectContains(t, o.object("Gateway", "acme"), framework.PoolAnnotation)
 }
 
+// The framework cannot convert Kuadrant's AuthPolicy. That policy protects the original Gateway, so the copies of its routes must be
+// closed.
 func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 	o := convert(t, framework.Options{},
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
@@ -250,8 +255,8 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 	expectContains(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
 }
 
-// The Site could already reach its backend in another namespace, so it gets a ReferenceGrant. The HTTPRoute had no grant, so its copy
-// must not get one.
+// A conversion must not widen access across namespaces. The made-up gateway lets a Site reach its backend in "shop-shared" without a grant,
+// so the converted route gets a ReferenceGrant. The original HTTPRoute had no grant for "vault", so its copy must not get one either.
 func TestReferenceGrantsAddNoNewAccess(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /, suffix: -shared}]"),
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),

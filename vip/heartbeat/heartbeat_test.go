@@ -23,12 +23,14 @@ const waitTimeout = 20 * time.Second
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
-// heartbeats on two channels: a TCP session and UDP. To prove that it is alive, a member must echo the nonce of a challenge packet.
+// heartbeats on two channels: a TCP session and UDP. It reaches one of these verdicts about each member:
+//   - Up, once the member has echoed the nonce of a challenge packet. A heartbeat alone is not enough, because it could be a replay.
+//   - Silent, after Config.Misses intervals without a packet.
+//   - Crashed, if the TCP session closes and a new connection (a "redial") is refused. Tests of crashes set Misses to 50, so that the
+//     member does not become Silent first.
+//   - Left, if the member has shut down in an orderly way.
 //
 // Status() has one entry for each member. In that entry, Channels[0] describes the TCP session, and Channels[1] describes UDP.
-//
-// A member is declared Silent after Config.Misses intervals without a packet. It is declared Crashed if its TCP session closes and a new
-// connection is refused. Tests of crashes set Misses to 50, so that the member does not become Silent first.
 type runningDetector struct {
 	*Detector
 	stop func()
@@ -138,7 +140,7 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 					}
 				}
 			}
-			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool { // both channels of both members
+			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool { // a hears b and c on both channels
 				for _, memberStatus := range a.Status() {
 					for _, channelStatus := range memberStatus.Channels {
 						if channelStatus.Heartbeats < 2 {
@@ -248,7 +250,7 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		if got := c.receiver.Status()[0]; got.VerdictName != "unknown" {
 			t.Errorf("%s is %s, although it uses another key", c.member, got.VerdictName)
 		}
-		// Each of the two channels logs a sender only once for each reason, so only a few lines may appear.
+		// Each of the two channels logs a sender only once for each reason, however many packets it rejects.
 		if lines := strings.Count(c.receiver.log.String(), "packet rejected"); lines < 1 || lines > 4 {
 			t.Errorf("%d log lines, want one per channel and reason:\n%s", lines, c.receiver.log)
 		}
@@ -292,7 +294,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 }
 
 // fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so changing
-// the incarnation simulates a restart. Most tests create it with the host name "w" and the arbitrary incarnation 7.
+// the incarnation simulates a restart. The tests create it with the host name "w" and the arbitrary incarnation 7.
 type fakeMember struct {
 	t           *testing.T
 	host        string
@@ -330,7 +332,8 @@ func (m *fakeMember) member() Member {
 	return Member{Host: m.host, Address: m.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
-// seal returns the member's next packet, encoded and authenticated. to is the recipient's host name, or "" for any member.
+// seal returns the member's next packet, encoded and authenticated with the first key. to is the recipient's host name, or "" for any
+// member.
 func (m *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
 	m.counter++
 	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, sequence: m.counter, nonce: nonce, from: m.host, to: to})
@@ -355,8 +358,9 @@ func (m *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	}
 }
 
-// acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge, which is called the greeting. It
-// waits for the detector's response, and then responds to the detector's own challenge.
+// acceptSession accepts the detector's TCP connection, and performs the handshake in which both sides challenge each other. The side that
+// accepts sends the first challenge, which is called the greeting. acceptSession waits for the detector's response to that greeting, and
+// then responds to the detector's own challenge.
 func (m *fakeMember) acceptSession() net.Conn {
 	m.t.Helper()
 	conn, err := m.listener.Accept()
@@ -473,7 +477,8 @@ func TestIdleSessionIsRedialed(t *testing.T) {
 	fake.acceptSession()
 }
 
-// A firewall that rejects TCP looks like a crash. No crash may be reported if the member responds to a challenge over UDP.
+// A firewall that rejects TCP looks like a crash. So before the detector reports one, it challenges the member over UDP, and waits for
+// CrashConfirmTimeout. If the member responds, no crash may be reported.
 func TestUDPResponseRefutesASuspectedCrash(t *testing.T) {
 	a := startDetector(t, Config{Host: "a", Misses: 50, CrashConfirmTimeout: time.Second})
 	fake := newFakeMember(t, "w", 7)
@@ -543,7 +548,8 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	if after := udpStatus(); !after.LastReceived.Equal(before.LastReceived) {
 		t.Error("a replay counts as heard")
 	}
-	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay. It is only counted as Unproven.
+	// The member now times out. Not even a heartbeat with a new sequence number may revive it, because someone could have recorded that
+	// heartbeat and delayed it. It is only counted as Unproven.
 	a.waitForEvent(t, Silent)
 	fake.sendUDP(a, fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, ""))
 	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udpStatus().Unproven > 0 })
@@ -561,7 +567,8 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	}
 }
 
-// Even when all handshake slots are in use, a new connection must get a greeting. Otherwise members would suspect a crash.
+// A detector runs at most maxHandshakes handshakes at once. Even beyond that limit, a new connection must get a greeting. A member would
+// take a connection that closes without one for a crash.
 func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 	a := startDetector(t, Config{Host: "a"})
 	for i := range maxHandshakes + 8 {
@@ -583,6 +590,7 @@ func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 	}
 }
 
+// A sender that was rejected for not being a member must leave the list of rejected senders when it becomes a member.
 func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
 	a := startDetector(t, Config{Host: "a"})
 	b := startDetector(t, Config{Host: "b"})

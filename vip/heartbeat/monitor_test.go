@@ -14,12 +14,15 @@ import (
 
 // monitorFixture drives a monitor with a fake clock, and simulates the packets of two other hosts (members), alpha and beta.
 //
-// The monitor decides whether members are alive. It receives heartbeats on three channels, also called detectors: the TCP session, UDP and
-// an Ethernet link. With the settings here, a member is "quiet" after 200 ms without a packet, and "silent" (dead) after 300 ms. A member
-// proves that it is alive by echoing the nonce of a challenge. An incarnation is the ID of a member's process.
+// The monitor decides whether members are alive. It receives heartbeats on three channels: the TCP session, UDP and an Ethernet link. Some
+// test names call a channel a detector. With the settings here, a member is "quiet" after 200 ms without a packet on any channel, and
+// "silent" (dead) after 300 ms.
+//
+// A heartbeat could be a replay, so it cannot bring a member up. To come "up", a member must echo the nonce of a challenge, either over UDP
+// or in the handshake of a TCP session. An incarnation is the ID of a member's process.
 //
 // The monitor reports its findings as events. Besides "up", "quiet", "silent" and "crashed", the tests expect these events:
-//   - "lost" and "regained": a single channel has stopped or resumed receiving the packets of a live member.
+//   - "lost" and "regained": a single channel has received nothing from a live member for ten intervals, or receives again.
 //   - "left": the member has announced its shutdown with a farewell packet.
 //   - "state": the member's heartbeats carry a new payload.
 //   - "clash": two processes use the same host name.
@@ -76,8 +79,8 @@ func (f *monitorFixture) sendFrom(host string, via ChannelName, k kind) {
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
 func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[0]) }
 
-// respond makes one process of the host, given by its incarnation, respond to the challenges that the monitor has queued for that host. It
-// then empties the queue.
+// respond makes the host respond to the challenges that the monitor has queued for it, and then empties the queue. incarnation says which
+// process of the host responds.
 func (f *monitorFixture) respond(host string, incarnation uint64) {
 	for _, challenge := range f.challenges {
 		if challenge.host == host {
@@ -225,8 +228,10 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 }
 
 // A stall is a time in which this process does not run, for example on an overloaded machine. Meanwhile, heartbeats wait unread in its
-// sockets. So the first tick after a stall must never declare a member silent. The test varies when the stall begins (phase) and how much
-// it delays the tick (late). It also varies how many heartbeats a member may miss before it counts as silent (misses).
+// sockets. So the first tick after a stall must never declare a member silent. The test varies three values:
+//   - misses: how many heartbeats a member may miss before it counts as silent;
+//   - phase: the time from the last heartbeat to the last tick before the stall;
+//   - late: how much the stall delays the next tick.
 func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 	for _, misses := range []int{2, 3, 10} {
 		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
@@ -285,6 +290,7 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 		"too late":         func(f *monitorFixture, _ *packet) { f.now = f.now.Add(nonceLifetime + 1) },
 		"not a member":     func(_ *monitorFixture, p *packet) { p.from = "gamma" },
 		"a nonce that another process has used": func(f *monitorFixture, p *packet) {
+			// The valid response uses up the nonce. A second response with it, from another process, must be ignored.
 			f.handlePacket(f.now, UDP, *p)
 			f.takeEvents()
 			p.incarnation++
@@ -309,7 +315,7 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 	f.wantEvents("a valid response", "beta up")
 }
 
-// After the signs of a crash, beta has 5 ms to prove that it is alive. Each case acts 2 ms into that time.
+// After the signs of a crash, beta has 5 ms to prove that it is alive. Each case acts 2 ms into that time. A heartbeat is no proof.
 func TestCrashIsReportedUnlessTheMemberProvesToBeAlive(t *testing.T) {
 	for name, c := range map[string]struct {
 		action func(*monitorFixture)
@@ -452,7 +458,8 @@ func TestDuplicateHostNameIsReported(t *testing.T) {
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("the clash is reported only once", "")
 
-	// Another process uses this host's own name. The monitor challenges it, and keeps the nonce in duplicateSelf.
+	// Another process uses this host's own name. Its heartbeat makes the monitor send a challenge, whose nonce is kept in duplicateSelf. Only
+	// a response to that challenge counts as a clash.
 	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, sequence: 5}
 	f.handleOwnName(f.now, recorded)
 	f.wantEvents("this host's name in a heartbeat, which may be a replay", "")
@@ -539,7 +546,8 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 	})
 }
 
-// With five or more members, most TCP heartbeats to a member are skipped while its UDP heartbeats arrive.
+// To save work in a group of five or more members, a host skips most TCP heartbeats to a member whose UDP heartbeats arrive. udpSuffices
+// makes that decision.
 func TestUDPSufficesOnlyInALargeGroup(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.sendFrom("alpha", UDP, kindHeartbeat)

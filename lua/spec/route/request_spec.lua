@@ -11,15 +11,17 @@ local split = require "headgate.route.split"
 --- Run the routing phase of one request against a fake nginx, and return its effects. The main options are:
 --   var: the nginx variables
 --   scheme: "http" (the default), "https", or "forwarded" if a trusted proxy has reported the scheme in $headgate_scheme
---   host, broken: the virtual host that the fake router finds, and whether its configuration cannot be decoded
+--   host: the virtual host that the fake router finds
+--   broken: true if the router cannot decode the configuration of the host
 --   route, captures, err: the route that matches the path, its regex captures, and the error of a failed regex
 --   rest: the host's fallback route, for requests that match no path
 --   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
---   stamp: the configuration version that the worker has seen
---   revision: the latest committed version; 0 means that no configuration has arrived yet
---   pushed: the version that the worker sees after it has refreshed
+--   stamp: the configuration version that the worker has loaded; 0 means none
+--   revision: the latest committed version, which can be ahead of `stamp`; 0 means that no configuration has arrived yet
+--   pushed: the value that `stamp` takes when the worker refreshes its state
 --   before: the upstream that the request had before an internal redirect
 --   logged: true if the access log is enabled
+--
 -- A route's "profile" names an nginx location, and the fake nginx.conf has only the profile "known". A "pool" is an nginx upstream block.
 --
 -- The result has the response (status, header, location), the ID of the chosen upstream, the nginx variables (var), the request headers
@@ -117,7 +119,7 @@ describe("request", function()
     end)
 
     it("responds with 503, not 404, if the lookup ran just before the first configuration arrived", function()
-        -- The worker has seen no configuration yet (stamp = 0), although the first one has been committed meanwhile.
+        -- The worker looked the host up before it had any configuration (stamp = 0). The first one has arrived since (revision = 1).
         assert.equal(503, run({ var = { host = "h" }, stamp = 0, revision = 1 }).status)
     end)
 
@@ -147,6 +149,7 @@ describe("request", function()
         local options = {
             var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", label = "l" },
+            -- track_upgrade counts the request in the metrics if it is a protocol upgrade, such as a WebSocket.
             metrics = { track_upgrade = function() opened = opened + 1 end },
         }
         assert.equal("l", run(options).label)
@@ -172,7 +175,8 @@ describe("request", function()
                 route = route }).var
         end
         assert.is_nil(route_request({}).headgate_policy)
-        assert.is_nil(test_upstream.runtime.policies) -- this flag tells the balancer to read $headgate_policy
+        -- The first route with a policy sets the flag `policies`, which tells the balancer to read $headgate_policy for this upstream.
+        assert.is_nil(test_upstream.runtime.policies)
         assert.equal("/x", route_request({ policy = "1,2,3,4,0", cookiePath = "/x" }).headgate_cookie_path)
         assert.equal("a.internal", route_request({ peerHost = "a.internal" }).headgate_peer_host)
         assert.is_true(test_upstream.runtime.policies)
@@ -191,15 +195,18 @@ describe("request", function()
                 route = { backend = "u", profile = profile, pool = "_grpc" } })
         end
         assert.equal("07_grpc", route_request("known").var.hg_pool)
-        -- nginx.conf does not have this profile yet, and no other profile speaks its protocol.
+        -- nginx.conf does not have this profile yet. The default location cannot stand in for it, because the route needs gRPC.
         assert.equal(503, route_request("unknown").status)
         assert.equal("not-loaded", route_request("unknown").var.headgate_reason)
     end)
 
     describe("with limits", function()
-        -- Run a request for an upstream with a concurrency limit. The option `full` means that the limit is reached, and `unlimited`
-        -- that there is no limit. A "+" in $headgate_peer marks a request that counts towards the limit. For example, "+a:1" is such a
-        -- request to the endpoint a:1. result.counted lists the requests that have stopped counting, as { upstream ID, $headgate_peer }.
+        -- Run a request for an upstream with a concurrency limit. The option `full` means that the limit is reached, and `unlimited` that
+        -- there is no limit.
+        --
+        -- A "+" in $headgate_peer marks a request that counts towards the limit. With the option `before`, the request comes from an
+        -- internal redirect, and still has the mark "+a:1" from the endpoint a:1 of its previous upstream. The routing phase must then call
+        -- peers:finished to release that count. result.counted lists these calls, each as { upstream ID, $headgate_peer }.
         local function run_with_limit(options)
             local counted = {}
             local test_upstream = {
@@ -295,8 +302,8 @@ describe("request", function()
         assert.is_nil(run(options).status)
     end)
 
-    -- nginx.conf computes $hg_loop, which is the CDN-Loop header to send on, or "" after too many hops. The proxy checks it only for
-    -- an upstream whose endpoints may be outside the cluster (`outside`).
+    -- nginx.conf computes $hg_loop, which is the CDN-Loop header to send on, or "" after too many hops. A backend outside the cluster might
+    -- send a request back to the proxy, so the proxy checks the variable for an upstream that is marked as `outside`.
     it("responds with 508 to a forwarding loop", function()
         local test_upstream = { count = 1, pool = "07_http", runtime = {}, outside = true }
         local function run_with_hops(hops)
@@ -324,7 +331,8 @@ describe("request", function()
             return run({ scheme = scheme, host = HOST, upstream = UPSTREAM, route = route,
                 var = { host = "h", http_host = "h", headgate_scheme = "https" } }).stripped_forwarding_headers
         end
-        -- nginx.conf clears these headers itself, except behind a trusted proxy and in a profile with its own list of headers ("known").
+        -- Usually nginx.conf clears these headers. It does not do so behind a trusted proxy, or in a profile with its own list of headers
+        -- ("known"). In those two cases, the Lua code must remove them.
         assert.is_false(strips_forwarding_headers("http", {}))
         assert.is_true(strips_forwarding_headers("forwarded", {}))
         assert.is_false(strips_forwarding_headers("https", { profile = "other" }))
@@ -388,7 +396,8 @@ describe("request", function()
             local var = { host = "h", http_host = "h", binary_remote_addr = address }
             return run({ var = var, host = HOST, upstream = UPSTREAM, route = route, lists = lists })
         end
-        -- An allow-list holds the start and the end of each range, here of 10.0.0.0/8. A client IP is binary: "\10\0\0\1" is 10.0.0.1.
+        -- An allow-list holds the first address of each range and the first address after it, here for 10.0.0.0/8. A client IP is binary:
+        -- "\10\0\0\1" is 10.0.0.1.
         local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } }
         assert.equal("u", request_from("\10\0\0\1", lists).upstream)
         assert.equal(403, request_from("\11\0\0\1", lists).status)
@@ -398,7 +407,7 @@ describe("request", function()
         assert.is_nil(request_from("\11\0\0\1", lists).location)
         route.clients = nil -- without an allow-list, every client is redirected
         assert.equal(302, request_from("\11\0\0\1", {}).status)
-        route.unavailable = true
+        route.unavailable = true -- unlike "guarded", this closes the route
         assert.equal(503, request_from("\10\0\0\1", lists).status)
     end)
 

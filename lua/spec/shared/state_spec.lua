@@ -4,8 +4,11 @@ local state = require "headgate.shared.state"
 -- state.lua is a worker's cache of the configuration that the daemon pushes into a shared dict. In that dict, a pointer such as "thing/a"
 -- holds a hash, and "body/<hash>" holds the object's JSON.
 --
--- The stamp is a number that identifies the version of the configuration. In most of these tests, it equals the revision. get(name, stamp)
--- rechecks the pointer only when the stamp has changed. A new stamp is announced to all workers through one word of shared memory.
+-- The "stamp" identifies the version of the configuration. It is the committed revision plus the number of deletes, so in most of these
+-- tests it equals the revision. get(name, stamp) rechecks the pointer only when the stamp has changed.
+--
+-- Reading the dict for every request would be slow. So the low 32 bits of the stamp are "announced" in one word of shared memory, and a
+-- worker reads the dict only when that word changes.
 describe("state", function()
     local dict -- a fake shared dict with the pointers and bodies; tests write its `values` directly
     local meta -- a fake shared dict with the committed revision and the number of deletes
@@ -22,6 +25,7 @@ describe("state", function()
             dict = dict, meta = meta, counters = counters, decode = fixture.decode, report = report,
             yield = function() end,
         })
+        -- The callback builds the cached object from the decoded JSON. `previous` is the version that the worker had built before.
         things = worker_state:kind("thing", function(decoded, name, previous)
             build_count = build_count + 1
             if decoded.bad then
@@ -53,7 +57,7 @@ describe("state", function()
         end
         -- Here, the body "100" is built into a list of 100 numbers. A list of more than 16 elements counts as large.
         local lists = worker_state:kind("thing", function(decoded)
-            return { ("x"):rep(decoded.n):byte(1, -1) }
+            return { ("x"):rep(decoded.n):byte(1, -1) } -- a list of n numbers
         end)
         push(1, "small", "a", "2")
         push(1, "in use", "a") -- points to the same body as "small"
@@ -66,7 +70,8 @@ describe("state", function()
     end)
 
     it("gives similar bodies different endings, to avoid collisions in LuaJIT's string table", function()
-        -- The pushed bodies all end in the same 200 bytes. The decoder checks that it never gets the same last 8 bytes twice.
+        -- The pushed bodies all end in the same 200 bytes. state.lua appends padding to each before it decodes it, so the decoder must
+        -- never get the same last 8 bytes twice.
         local endings = {}
         function worker_state.decode(text)
             assert.is_nil(endings[text:sub(-8)])
@@ -209,8 +214,8 @@ describe("state", function()
         assert.equal(1, worker_state:stamp())
         counters:set_stamp(2)
         assert.equal(2, worker_state:stamp())
-        -- Any change of the word makes the worker read the full revision. The worker then corrects the word, which has only 32 bits,
-        -- so that it wraps around to 2.
+        -- Any change of the word, even to the wrong value 7, makes the worker read the revision from the dict. The worker then corrects the
+        -- word. It holds only the low 32 bits, so 2^32 + 2 becomes 2.
         meta.values.revision = 2 ^ 32 + 2
         counters:set_stamp(7)
         assert.equal(2 ^ 32 + 2, worker_state:stamp())
@@ -229,6 +234,7 @@ describe("state", function()
         assert.equal(2, other:stamp())
     end)
 
+    -- A large push arrives in several parts. Its deletes come after the commit, so they change the stamp but not the revision.
     it("sees deletes that follow the commit in a later part of the push", function()
         push(1, "a", "h1", '{"n":1}')
         push(2, "b", "h2", '{"n":2}') -- the first part, which commits
@@ -264,7 +270,8 @@ describe("state", function()
         for nth = 1, 2 do
             commit(1)
             meta.values.revision = 2 -- not announced yet
-            -- While `other` announces revision 2, another worker commits revision 3.
+            -- While `other` announces revision 2, another worker commits revision 3. refresh() reads the revision before and after it
+            -- writes the word, and the test interrupts each of these reads in turn.
             local other = new_interrupted_worker(nth, function() commit(3) end)
             other:refresh()
             assert.equal(3, other:stamp(), nth)

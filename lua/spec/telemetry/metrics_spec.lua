@@ -5,13 +5,16 @@ local metrics = require "headgate.telemetry.metrics"
 local read_compact = require "spec.support.compact_metrics"
 local work = require "spec.support.work"
 
--- The origin of a route: { kind, namespace, name, service, port }. With a hostname, it forms the label that identifies the route.
+-- The origin of a route: { kind, namespace, name, service, port }. metrics.label(hostname, SOURCE) joins both into one string, the route's
+-- "label", which identifies the route. In the output, it becomes the five Prometheus labels in LABELS.
 local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
 
 local function noop() end
 
 -- Each worker counts requests locally. tick(false) flushes its counts to a shared dict, and tick(true) also marks the worker as exiting.
--- sweep() deletes the series of routes and upstreams that have been gone for GONE_SECONDS, counted from the first sweep that noticed it.
+--
+-- sweep() deletes the series of routes and upstreams that have been gone for GONE_SECONDS, counted from the first sweep that noticed it. A
+-- test deletes a route by adding its label to deleted_labels.
 describe("metrics", function()
     -- `vars` holds the nginx variables of the current request. vars.age is the request's duration in seconds.
     local dict, vars, now, deleted_labels, yields, handover
@@ -71,7 +74,7 @@ describe("metrics", function()
     local function scrape(options)
         options = options or {}
         local text = {}
-        -- The two callbacks at the end receive each piece of the text, and yield.
+        -- exposition.write takes two callbacks after its options. The first receives each piece of the text, and the second yields.
         exposition.write({
             dict = dict, dicts = { { name = "state", dict = dict } },
             get = function(name) return ({ connections_active = "3" })[name] end,
@@ -85,7 +88,8 @@ describe("metrics", function()
         }, function(piece) text[#text + 1] = piece end, function() yields = yields + 1 end)
         local samples = {}
         for line in table.concat(text):gmatch("[^\n]+") do
-            read_compact(line, samples) -- expands the one-line form of a route's or upstream's series
+            -- To save time, the proxy writes all series of a route or an upstream in one compact line. read_compact expands such a line.
+            read_compact(line, samples)
             local name, value = line:match("^([^#].*) (%S+)$") -- an ordinary sample, such as "headgate_proxy_revision 12"
             if name then
                 assert.is_nil(samples[name], name)
@@ -133,6 +137,7 @@ describe("metrics", function()
     it("puts durations into cumulative buckets, and leaves out tunnels", function()
         local label = metrics.label("a.test", SOURCE)
         for _, seconds in ipairs({ 0, 0.004, 0.03, 0.2, 3, 60 }) do
+            -- $upstream_response_time lists two attempts here.
             count_request(worker, label, { seconds = seconds, upstream = "9.000, 0.030" })
         end
         count_request(worker, label, { upstream = "-" }) -- takes the default 0.02 s, and has no upstream time
@@ -173,7 +178,8 @@ describe("metrics", function()
         worker:tick(false)
         worker2:tick(false)
         assert.equal(3, scrape()[name])
-        local worker3 = new_worker() -- replaces worker2, which is killed before it can flush its next request
+        -- worker2 counts one more request, but is killed before it can flush. worker3 replaces it. Only that one request is lost.
+        local worker3 = new_worker()
         count_request(worker2, label)
         worker3:tick(false)
         assert.equal(3, scrape()[name])
@@ -279,7 +285,7 @@ describe("metrics", function()
         count_request(worker, label)
         worker:tick(false)
         assert.equal(1, scrape()[name])
-        assert.equal(1, dict:get("next")) -- the counter from which new IDs are taken
+        assert.equal(1, dict:get("next")) -- counts the IDs that were ever created, so no second one was needed
     end)
 
     it("keeps working when the dict is full, and counts the dropped updates", function()
@@ -312,7 +318,7 @@ describe("metrics", function()
         end }
         worker:tick(false)
         worker:tick(false)
-        -- The upstream's current state is not counted. It is read during the scrape.
+        -- Gauges such as the number of peers do not pass through the dict. The scrape reads them from the upstreams in `used`.
         local scraped = scrape({ used = { {
             upstream = "shop/cart/80#x", peers = 3, ejected = 1, down = 0, inFlight = 5,
             panic = true,
@@ -337,7 +343,8 @@ describe("metrics", function()
         local worker2 = new_worker()
         worker2.pid = 8
         local request_key
-        handover.place = function() return request_key end -- place() identifies the current request
+        -- handover.place() returns a key that identifies the current request. The collector remembers its open WebSockets by that key.
+        handover.place = function() return request_key end
         -- Open one WebSocket in the first worker (request 1), and two in the second (requests 2 and 3). Each is followed by an ordinary
         -- request, which track_upgrade() must not count.
         for i, collector in ipairs({ worker, worker2, worker2 }) do
@@ -354,7 +361,8 @@ describe("metrics", function()
         assert.equal(2, scrape().headgate_proxy_workers)
         request_key = 2 -- the second worker's first WebSocket ends
         count_request(worker2, "", { status = 101, upgrade = "websocket" })
-        count_request(worker2, "", { status = 404, upgrade = "websocket", id = false }) -- rejected before it was counted as open
+        -- This upgrade was rejected before it had an upstream. It was never counted as open, so its end must not lower the count.
+        count_request(worker2, "", { status = 404, upgrade = "websocket", id = false })
         worker2:tick(false)
         assert.equal(2, scrape().headgate_proxy_websockets)
         worker2:tick(true) -- an exiting worker flushes after each request

@@ -1,8 +1,9 @@
 -- Tests consistent hashing of keys to peers (endpoints). The helper module `crowd` builds lists of peers and seeded random generators.
 -- For example, crowd.pods(5) returns five peers, and crowd.counts(balancer, n) counts how often each address is picked in n picks.
 --
--- Each peer has several points on a hash ring. ring:winner(key, ctx) returns the peer for a key, where ctx holds the state of the
--- request. It skips a peer that is `blocked`, which means currently unavailable, for example after failures.
+-- Each peer has several points on a hash ring. ring:winner(key, ctx) returns the peer for a key, which is called the key's "owner". It
+-- skips a peer that is `blocked`, which means currently unavailable, for example after failures. ctx holds the state of the request, such
+-- as the peers that it has already tried.
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
@@ -25,6 +26,7 @@ local function owners(ring, ctx)
     return out
 end
 
+-- Build a ring. If the previous ring has the same peers, chash.new reuses its points.
 local function new_ring(peers, previous)
     return chash.new(peers, previous, crowd.hash)
 end
@@ -108,7 +110,8 @@ describe("consistent hash", function()
                     assert.equal(all[i], after_removal[i])
                 end
             end
-            -- The moved keys are the peer's fair share, plus a tolerance, because a peer has only eight points on the ring.
+            -- Only about the peer's fair share of the keys may move. The tolerance is wide, because a peer has only a few points on the
+            -- ring.
             local share = list[index].weight / total
             assert.is_true(moved / #KEYS <= share * 1.35 + 0.01, n .. ": " .. moved / #KEYS)
         end
@@ -136,7 +139,8 @@ describe("consistent hash", function()
             for _, peer in ipairs(list) do
                 peer.blocked = random(3) == 1
             end
-            -- The first peer is always blocked. The second is not, but may be marked as tried below. The third is always available.
+            -- Fix the first three peers. The test follows the keys of the first, so that peer must be blocked. The second may be marked as
+            -- tried below. The third ensures that some peer is available.
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
             local tried -- the addresses that have already failed this request
             if random(2) == 1 then
@@ -194,8 +198,9 @@ describe("consistent hash", function()
     end)
 
     it("breaks ties by address", function()
-        -- The ring computes a peer's first point from the sum of two hashes of its address: the hash function that the caller passes, and
-        -- FNV-1a. The function below returns the negated FNV-1a. That sum is then always 0, so the first points of all peers collide.
+        -- This test needs peers whose points are equal. The ring computes a peer's first point from the sum of two hashes of its address:
+        -- FNV-1a, and the function that the caller passes. The function below returns the negated FNV-1a, so the sum is always 0, and the
+        -- first points of all peers collide.
         local function hash(s)
             local fnv_offset_basis, fnv_prime = 2166136261ULL, 16777619ULL
             local h = fnv_offset_basis
@@ -207,7 +212,7 @@ describe("consistent hash", function()
         local list = crowd.peers({ "a", "b", "c" })
         local one = chash.new(list, nil, hash)
         local other = chash.new({ list[3], list[2], list[1] }, nil, hash)
-        -- A ring has `count` points, sorted and indexed from 0. owners[i] is the index of the peer to which points[i] belongs.
+        -- A ring has `count` points, sorted and indexed from 0. Its field owners[i] is the index of the peer to which points[i] belongs.
         local ties = 0
         for i = 1, one.count - 1 do
             assert.equal(one.points[i], other.points[i])
@@ -317,18 +322,20 @@ describe("chash", function()
         end
     end)
 
+    -- A peer that stops responding is blocked. While the silence is short (PAUSED), the peer keeps its keys nevertheless. Once the silence
+    -- is long (HUNG), its keys move to other peers.
     it("keeps a key on a peer that pauses, until that peer hangs or fails", function()
         local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
         local owner = algorithm:pick({ key = "a" })
         owner.blocked = true
-        owner.silence = ejections.PAUSED -- the peer has been silent for only a short time
+        owner.silence = ejections.PAUSED
         assert.equal(owner, algorithm:pick({ key = "a" }))
         -- A request that has already tried the peer, and requests without a key, must avoid it.
         assert.not_equal(owner, algorithm:pick({ key = "a", tried = { [owner.address] = true } }))
         for _ = 1, 50 do
             assert.not_equal(owner, algorithm:pick({}))
         end
-        owner.silence = ejections.HUNG -- the peer has been silent for too long
+        owner.silence = ejections.HUNG
         assert.not_equal(owner, algorithm:pick({ key = "a" }))
     end)
 

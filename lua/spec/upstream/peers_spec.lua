@@ -1,9 +1,13 @@
 -- Tests the health and load tracking of peers (endpoints), with several fake workers that share memory and a clock.
 --
--- worker:runtime(id, config) applies the configuration of an upstream, and returns the worker's state for that upstream: its "runtime".
--- worker:finished(id, status, get) reports the end of a request, whose nginx variables the function `get` reads.
+-- The tests use these calls:
+--   - worker:runtime(id, config) applies the configuration of an upstream. It returns the "runtime", which is the worker's state for that
+--     upstream. runtime.ready lists the peers of config.peers in the same order, even those that are blocked.
+--   - worker:finished(id, status, get) reports the end of a request. The function `get` reads the request's nginx variables.
+--   - runtime:sync_health() applies the changes that other workers and the passing of time have caused.
+--   - worker:sweep(exists, yield) is the periodic cleanup. exists(id) tells whether an upstream still exists. If `exists` is nil, all do.
 --
--- A peer that keeps failing is "ejected", so that it gets no requests for a while. The first ejection lasts 5 seconds.
+-- A peer that fails three times in a row is "ejected", so that it gets no requests for a while. The first ejection lasts 5 seconds.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
@@ -72,7 +76,7 @@ describe("peers", function()
         assert.same({ "a:1", "b:1", "c:1", "d:1" }, unblocked(runtime))
         fail_requests(worker1, "b:1", 1)
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
-        other:sync_health() -- applies the changes that other workers and the passing of time have caused
+        other:sync_health()
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(other))
         -- A worker that loads the upstream only now also sees the ejection.
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(new_worker():runtime("u", FOUR_PEERS)))
@@ -107,7 +111,7 @@ describe("peers", function()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
             clock.at = clock.at + 0.02
             runtime:sync_health()
-            other:sweep(nil, function() end) -- the other worker's periodic cleanup, in which it also sees the peer return
+            other:sweep(nil, function() end) -- makes the other worker see the peer return too
             assert.equal(4, #unblocked(runtime))
         end
         assert.same({ 5, 10, 20 }, durations)
@@ -138,8 +142,9 @@ describe("peers", function()
             assert.equal(4, #unblocked(runtime))
             assert.equal(4, #unblocked(new_worker():runtime("u", FOUR_PEERS)))
             assert.is_nil(worker.ejections:ejected_until("u|b:1"))
-            assert.same({}, used_upstreams(new_worker()))
-            -- The number of recent ejections survives the jump, and still expires on time.
+            assert.same({}, used_upstreams(new_worker())) -- an upstream with an ejected peer would be listed as used
+            -- The number of recent ejections survives the jump, so the second ejection lasts twice as long. That number also still expires
+            -- on time, so 400 seconds later an ejection lasts 5 seconds again.
             fail_requests(worker, "b:1")
             assert.equal(10, runtime.ready[2].ejected_until - clock.at)
             clock.jumped = clock.jumped + jump
@@ -155,9 +160,10 @@ describe("peers", function()
         -- record_failure returns the number of failures in a row. The key "u|b:1" stands for the peer b:1 of the upstream u.
         assert.equal(1, worker.ejections:record_failure("u|b:1"))
         clock.jumped = -86400
-        clock.at = clock.at + 599 -- failures are remembered for 600 seconds
+        clock.at = clock.at + 599 -- the count expires 600 seconds after the first failure
         assert.equal(2, worker.ejections:record_failure("u|b:1"))
         clock.at = clock.at + 1
+        -- history returns the number of recent ejections, and the number of failures in a row.
         assert.same({ 0, 0 }, { worker.ejections:history("u|b:1") })
         assert.equal(1, worker.ejections:record_failure("u|b:1"))
     end)
@@ -202,7 +208,7 @@ describe("peers", function()
         fail_requests(worker, "a:1")
         assert.same({}, unblocked(runtime))
         assert.is_false(runtime.panic)
-        -- The same holds for a peer that fails its health check. Without backups, that peer is used anyway.
+        -- A peer that fails its health check (`down`) is also blocked if backups exist. Without backups, that peer is used anyway.
         pushed.down = { "a:1" }
         assert.same({}, unblocked(worker:runtime("v", pushed)))
         pushed.draining = nil
@@ -218,7 +224,7 @@ describe("peers", function()
         -- Now all peers that are up are ejected. Panic mode uses them again, but not the peer that is down.
         fail_requests(worker, "c:1")
         assert.same({ "b:1", "c:1" }, unblocked(runtime))
-        -- If all peers are down, all are used. In another upstream, the same addresses are not affected.
+        -- If all peers are down, all are used. The upstream v has the same addresses as w, but does not inherit their state.
         runtime = worker:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
         assert.equal(2, #unblocked(runtime))
         assert.equal(2, runtime:describe().down)
@@ -233,6 +239,7 @@ describe("peers", function()
             worker:finished("u", 499, failed_at("a:1")) -- the client closed the connection
         end
         assert.equal(4, #unblocked(runtime))
+        -- Make the statuses 429 and 503 count as failures. Only a:1 responds with one of them, so only a:1 is ejected.
         runtime = worker:runtime("u", {
             peers = FOUR_PEERS.peers, ejection = { failures = 2, statuses = { 429, 503 } },
         })
@@ -252,9 +259,11 @@ describe("peers", function()
     it("are ejected by tries that nginx repeats", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
-        -- runtime:failed reports a failed try before a retry. It takes the peer, the status, $upstream_header_time, and the request's mark,
-        -- and returns the new mark. A header time of "- : " means that no response has arrived. The mark is the nginx variable
-        -- $headgate_peer. It says where the request is counted as in flight, and "" means nowhere.
+        -- runtime:failed reports a failed try before a retry. Its arguments are the peer, the status, $upstream_header_time, and the
+        -- request's "mark". The mark is the nginx variable $headgate_peer, which names the peer for which the request is counted as in
+        -- flight. The function returns the new mark. Here both marks are "", because this upstream does not count requests.
+        --
+        -- $upstream_header_time is "- : " if the try got no response.
         for _ = 1, 3 do
             assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
             runtime:failed("b:1", 503, "0.010 : ", "") -- b:1 has responded, so this does not count towards an ejection.
@@ -262,8 +271,8 @@ describe("peers", function()
         assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
     end)
 
-    -- The first try fails, and its retry is refused, which sets $headgate_peer to "-". The end of that request must not count as a second
-    -- failure, so it takes two more failures to eject the peer.
+    -- The first try fails, and the balancer refuses to retry, which it records by setting $headgate_peer to "-". runtime:failed has already
+    -- counted the failure, so worker:finished must not count it again. It therefore takes two more failures to eject the peer.
     it("count a refused retry once", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
@@ -291,7 +300,8 @@ describe("peers", function()
         assert.equal(4, #unblocked(other_runtime))
     end)
 
-    -- Each ejection is published as an event. A worker that is more than 256 events behind reads the state of all its peers instead.
+    -- Workers tell each other about ejections through numbered events. A worker that is more than 256 events behind reads the state of all
+    -- its peers instead. Here, worker2 misses the ejections in 300 other upstreams, and must still learn that d:1 is ejected.
     it("are refreshed when a worker has missed many events", function()
         local worker1, worker2 = new_worker(), new_worker()
         worker1:runtime("u", FOUR_PEERS)
@@ -419,6 +429,7 @@ describe("peers", function()
             local worker = new_worker()
             worker.counters.slot = nil
             local runtime = worker:runtime("u", { peers = { "a:1" }, limits = { peer = 1 } })
+            -- limits.peer allows one request in flight to each peer, so runtime:enter refuses the second.
             assert.is_true(runtime:enter(runtime.ready[1]))
             assert.is_false(runtime:enter(runtime.ready[1]))
             assert.equal(1, worker.load(runtime.ready[1]))
@@ -457,7 +468,8 @@ describe("peers", function()
             assert.is_true(admit(runtime))
         end)
 
-        -- There is room for two requests, and one more may wait. proxy.on_wait is called while a request waits in the queue.
+        -- Two peers with a limit of one request each have room for two requests. One more request may wait in the queue, for 200 ms.
+        -- While a request waits, the fixture calls proxy.on_wait, so that a test can act at that moment.
         local WITH_QUEUE = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } }
 
         it("let requests wait for room", function()
@@ -476,7 +488,7 @@ describe("peers", function()
             end
             local before = clock.at
             assert.is_true(admit(runtime))
-            assert.equal(before, clock.at)
+            assert.equal(before, clock.at) -- the waiting request was woken at once, without polling
             assert.equal(0, runtime:describe().queued)
             assert.equal(2, runtime.admission.running)
         end)
@@ -575,7 +587,6 @@ describe("peers", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", { peers = { "a:1" }, algorithm = "least_conn" })
         runtime:enter(runtime.ready[1])
-        -- sweep is the periodic cleanup. Its arguments are a function that tells whether an upstream still exists, and a yield function.
         local function gone() return false end
         worker:sweep(gone, function() end)
         assert.equal(runtime, worker.runtimes.u)
@@ -621,14 +632,15 @@ describe("peers", function()
         assert.same({ true, false }, { runtime:retry(), runtime:retry() })
         assert.equal(runtime, worker:runtime("u", FOUR_PEERS))
         clock.at = clock.at + 1
+        -- The new configuration has no `budget`, so the default minimum of three retries applies.
         local granted = { runtime:retry(), runtime:retry(), runtime:retry(), runtime:retry() }
-        assert.same({ true, true, true, false }, granted) -- the default minimum is three
+        assert.same({ true, true, true, false }, granted)
     end)
 
     it("report an upstream as used only after recent requests", function()
         local worker1 = new_worker()
         local runtime = worker1:runtime("u", FOUR_PEERS)
-        runtime:began()
+        runtime:began() -- counts a request
         -- A sweep tells the other workers which upstreams were used, but only once a minute.
         clock.at = clock.at + 61
         worker1:sweep()
@@ -662,7 +674,7 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         worker2:sweep(nil, function() end)
-        -- The first ejection has ended by now, so eject another peer of u.
+        -- The ejection of a:1 has ended by now. Eject another peer, so that u is listed only because of an ejection.
         worker1:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             worker1:finished("u", 502, failed_at("b:1"))
@@ -686,7 +698,7 @@ describe("peers", function()
             for _, address in ipairs(case.ejected or {}) do
                 fail_requests(serving, address)
             end
-            local _, with_ejection = scraped:list_used_upstreams()
+            local _, with_ejection = scraped:list_used_upstreams() -- the set of upstreams that have an ejected peer
             local description = scraped:describe_unloaded("u", case.pushed, with_ejection.u)
             assert.same(runtime:describe(), description)
             assert.same({}, scraped.runtimes)

@@ -71,9 +71,11 @@ func (p *fakeProvider) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw}))
 }
 
-// buildModel imitates the daemon's build of the routing model. The model tells the Cache which providers to fetch, and the addresses of
-// their servers. ca is the PEM content of the ConfigMap "ca", and known lists the providers that the Cache already has. Every hostname
-// resolves to 127.0.0.1, except for refused.test, which gets no address.
+// buildModel imitates the daemon, which builds a model that tells the Cache what to fetch. The model's Shared list has the providers in
+// specs, and its Upstreams have the addresses of their servers. Every hostname resolves to 127.0.0.1, except for refused.test, which gets
+// no address.
+//
+// ca is the PEM content of the ConfigMap "ca", and known lists what the Cache has fetched so far.
 func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
 	m := &model.Model{}
 	upstreams := map[model.UpstreamID]*model.Upstream{}
@@ -89,7 +91,8 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 			}
 			return name, w.Shared[name].(provider.Provider)
 		}
-		// Resolve twice: first to learn the provider's ID, and then with the state that the Cache already has for that ID.
+		// Resolve twice. The first call only reveals the provider's ID. The second also sees what the Cache has already fetched for that ID, such
+		// as the URL of the keys, and so can add the server of that URL to the model.
 		_, p := resolve()
 		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == p.Fetch.ID }); at >= 0 {
 			w.Fetched = known[at]
@@ -97,7 +100,7 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 		name, p := resolve()
 		m.Shared = append(m.Shared, &model.Shared{Name: name, Value: p})
 		for _, s := range p.Fetch.Servers {
-			// The fake cluster names an upstream "HOST:PORT". A refused server has no upstream.
+			// The fake cluster names an upstream "HOST:PORT". The name is empty for refused.test, which is therefore skipped.
 			if _, port, found := strings.Cut(string(s.Upstream), ":"); found {
 				upstreams[s.Upstream] = &model.Upstream{ID: s.Upstream, Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:" + port)}}}
 			}
@@ -107,9 +110,10 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 	return m
 }
 
-// runCacheUntil runs a Cache for the providers in specs, and rebuilds the model after each change, like the daemon. It returns the first
-// provider that satisfies the condition. The Cache fetches the providers' metadata and keys, and persists them in file. ca is the PEM
-// content of the ConfigMap "ca", which a Spec trusts by setting CA: "ca".
+// runCacheUntil runs a Cache for the providers in specs, and returns the first provider that satisfies the condition. The Cache fetches the
+// providers' metadata and keys, and stores them in file. After each change, runCacheUntil rebuilds the model, as the daemon does.
+//
+// ca is the PEM content of the ConfigMap "ca", which a Spec trusts by setting CA: "ca".
 func runCacheUntil(t *testing.T, file, ca string, condition func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
 	t.Helper()
 	cache := New(file, slog.New(slog.DiscardHandler))
@@ -167,7 +171,7 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	}
 }
 
-// Each case maps a part of the expected error to a path whose handler misbehaves.
+// Each key is a part of the expected error. Its value replaces the handler of one path with a handler that misbehaves.
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	const discovery = "/.well-known/openid-configuration"
@@ -260,7 +264,7 @@ func TestSlowProvidersDelayNoOther(t *testing.T) {
 	}}
 	for i := range slow {
 		handlers[fmt.Sprint("/", i)] = func(_ http.ResponseWriter, r *http.Request) {
-			once[i].Do(waiting.Done)
+			once[i].Do(waiting.Done) // counts each provider once, even if its request is repeated
 			<-r.Context().Done()
 		}
 	}

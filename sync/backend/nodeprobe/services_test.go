@@ -23,8 +23,9 @@ var (
 // responder returns the outcome of a simulated connection attempt.
 type responder func(from netip.Addr, to netip.AddrPort) reach.Outcome
 
-// byPort returns one outcome for the Service's port, and another for the control port. The control port is an unused port that the
-// prober also tries, to tell an overloaded application from a pod that a NetworkPolicy blocks.
+// byPort returns one outcome for the Service's port, and another for the control port. The prober also tries the control port, on which no
+// application listens. A reset from that port shows that packets do reach the pod, so a timeout on the Service's port means an overloaded
+// application and not a NetworkPolicy.
 func byPort(service, control reach.Outcome) responder {
 	return func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
 		if to.Port() == reach.ControlPort {
@@ -57,7 +58,7 @@ func withFakeCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 		c.probes.Host.Networks = []reach.Network{{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Interface: "eth0", Source: hostAddress}}
 		c.probes.Table = &reach.Table{Nodes: map[string]*reach.NodeState{}}
 		for i := range 3 {
-			// Each node is reachable, and an IP route leads to its pods. The arrays hold IPv4 first, and IPv6 is unset.
+			// Each node is reachable, and an IP route leads to its pods. The two arrays have one element for each IP family, and only IPv4 is set.
 			c.probes.Table.Nodes[fmt.Sprint("n", i)] = &reach.NodeState{
 				Pods:           []reach.PrefixState{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
 				Addresses:      [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
@@ -176,8 +177,9 @@ func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
 	})
 }
 
-// At first the pods accept connections, while the control port times out. So a NetworkPolicy allows only the Service's port. If a pod's
-// accept queue then fills up, both ports time out. That must not count as blocked.
+// At first the pods accept connections, while the control port times out. From that, the prober learns that a NetworkPolicy allows only the
+// Service's port. If the pods' accept queues then fill up, both ports time out, exactly as for a blocked Service. The verdict must be
+// "silent" and not "blocked".
 func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
@@ -188,6 +190,7 @@ func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
 	})
 }
 
+// For a NodePort, the control port proves nothing, because it would reach the node and not the pod. So a timeout is only "silent".
 func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		b := backend(0)
@@ -203,8 +206,8 @@ func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 	})
 }
 
-// Traffic of a LoadBalancer Service has the load balancer's address as its source, which is blocked here. Only the host that holds
-// that address can probe from it.
+// Traffic of a LoadBalancer Service reaches the pods with the Service's VIP as its source. Here a NetworkPolicy blocks that address, but
+// not the host's own. Only the host that holds the VIP can probe from it, so the second path has a verdict only while c.owned has the VIP.
 func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.locked(func() {
@@ -279,7 +282,7 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 	})
 }
 
-// The daemon calls Set after each sync run. A burst of such calls must make the prober call Paths only once.
+// The daemon calls Set after each pass of its control loop. A burst of such calls must make the prober call Paths only once.
 func TestManySyncRunsListThePathsOnce(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.setPaths(reach.ServicePath{Backend: backend(0)})

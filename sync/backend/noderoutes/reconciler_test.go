@@ -104,7 +104,8 @@ func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
 	l.startReconciler()
 	l.startClient()
-	// A leftover route with headgate's metric and a source address is adopted. It stays until the daemon sends the desired routes.
+	// A leftover route with headgate's metric and a source address counts as installed, so that traffic keeps flowing. It stays until the
+	// daemon sends the desired routes.
 	l.assertReportedInstalled(route("10.244.9.0/24", "10.50.0.19"))
 	l.install(podRoutes()...)
 	l.awaitTable(podRoutesTable)
@@ -193,21 +194,22 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l.must(err)
 }
 
-// The client must resend its desired state after the reconciler restarts. The routes cannot show that, because the reconciler has them in
-// its state file. So the test uses LowerPriorityReason, a request that other hosts should own the virtual IP addresses. That request is not
-// stored, and expires without the client.
+// The client must resend its desired state after the Reconciler restarts. The routes cannot show whether it does, because the Reconciler
+// also has them in its state file. So the test uses a part of the state that is not stored: LowerPriorityReason, a request that other hosts
+// should own the virtual IP addresses. That request also expires if the client stays silent.
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
 	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
-	// The lab stores each reason that the reconciler passes on. lowered replaces the stored reason with "seen", so it is true again only after
-	// the reconciler has passed on the reason once more.
+	// The Reconciler passes the reason to a callback, which stores it in l.lowerPriorityReason. lowered consumes the stored reason, so it
+	// returns true once for each time that the callback is called with it.
 	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
 	l.waitFor("the lower priority", lowered)
 	l.stopReconciler()
 	l.waitFor("the report", func() bool {
 		return strings.Contains(l.client.Observed().UnavailableReason, "systemctl start headgate-vip")
 	})
+	// While the Reconciler is down, the client must still report the routes, which stay in the kernel.
 	l.assertReportedInstalled(podRoutes()...)
 	l.startReconciler()
 	l.waitFor("the request is sent again", lowered)

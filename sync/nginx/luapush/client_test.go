@@ -20,12 +20,15 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// nginx keeps its routing state in shared memory. Each object's JSON (its body) is stored under its hash, and a name such as
-// "host/a.example" (a pointer) refers to that hash. A push changes this state with a list of records: OpBody stores a body, OpRevision
-// commits the new revision number, and OpDeleteBody removes a body. The base of a push is the revision that it builds on.
+// The daemon uses a Client to push routing state into nginx's shared memory. That memory has two kinds of entries:
+//   - A "body" is the JSON of an object, stored under its hash.
+//   - A "pointer" is a name such as "host/a.example", whose value is the hash of a body.
+//
+// A push is a list of records. For example, OpBody stores a body, OpRevision commits the new revision number, and OpDeleteBody removes a
+// body. The "base" of a push is the revision that nginx must have before the push.
 
-// startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it. The daemon uses such a
-// client to push numbered revisions of the configuration into nginx. Pusher is the name by which the client identifies itself.
+// startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it. The client identifies itself to
+// the proxy as the pusher "me".
 func startFakeProxy(t *testing.T, h http.HandlerFunc) *Client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -228,8 +231,8 @@ func TestWrongAcknowledgement(t *testing.T) {
 	}
 }
 
-// The proxy responds with one result per pattern: null if it is valid, and otherwise the compile error. The client reports a valid
-// pattern as "", so it must replace an empty error message with a text of its own.
+// The proxy responds with one result per pattern: null if the pattern is valid, and otherwise the compile error. In the client's result, ""
+// means valid. So if the proxy's error is empty, as for "/x", the client must substitute "does not compile".
 func TestCheckRegexes(t *testing.T) {
 	var bodies []string
 	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {

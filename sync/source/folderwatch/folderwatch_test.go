@@ -85,11 +85,11 @@ type step struct {
 	do   func(d testDir)
 }
 
-// Each case creates some files, follows a path, and then runs its steps in order. The test lets the signals of a step settle before it
-// starts the next, so every step must cause its own signal.
+// A Watch uses inotify to send a signal when a path that was passed to Follow changes.
 //
-// A Watch uses inotify to signal changes to the paths that were passed to Follow. Follow is called again after each step, as a real
-// caller does, because symbolic links may have changed.
+// Each case creates some files, follows a path, and then runs its steps in order. After each step, Settle consumes signals until no more
+// arrive, so the next step must cause a signal of its own. The test then calls Follow again, as a real caller does, because symbolic links
+// may have changed.
 func TestEachChangeCausesASignal(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -313,8 +313,8 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 	}{
 		{"etc/f", []string{"", "etc"}, []string{"etc", "etc/f"}, nil},
 		{"etc", []string{"", "etc"}, []string{"etc"}, []string{"etc/anything"}},
-		// The path does not exist, so only its first missing name is tracked. The test's folder is then the last existing folder of the path, so
-		// it is tracked as a name in its parent. The same holds for the circular link in the last case.
+		// Neither none/at/all nor the circular link in the last case leads to anything. The Watch then waits for the first missing or unusable
+		// name to change. It also watches the parent of the test's folder, to notice if that folder is replaced.
 		{"none/at/all", []string{"", ".."}, []string{"", "none"}, nil},
 		{
 			"srv/current/conf", []string{"", "srv", "srv/releases/1", "srv/releases/1/conf"},
@@ -351,8 +351,8 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 
 func keys(m map[string]bool) []string { return slices.Sorted(maps.Keys(m)) }
 
-// The test fills the kernel's queue with irrelevant events, so that the relevant event is dropped. The overflow itself must cause a
-// signal.
+// The test fills the kernel's inotify queue with irrelevant events, so that the kernel drops the event for conf/f. The Watch cannot know
+// what it has missed, so the overflow itself must cause a signal.
 func TestQueueOverflowCausesASignal(t *testing.T) {
 	text, err := os.ReadFile("/proc/sys/fs/inotify/max_queued_events")
 	if err != nil {

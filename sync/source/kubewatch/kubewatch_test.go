@@ -37,9 +37,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A Source watches a cluster with client-go's informers. Each Kubernetes object passes through three parts, which are tested here:
-// objectCache makes a "trimmed" copy with only the fields that headgate reads, handler receives the informer's events, and tables stores
-// the copies and builds snapshots from them. An object that headgate cannot use appears in the snapshot as a "fault".
+// A Source watches a cluster with client-go's informers. Each Kubernetes object passes through three parts:
+//   - objectCache makes a "trimmed" copy of the object, with only the fields that headgate reads.
+//   - handler receives the informer's events, which carry the trimmed copies.
+//   - tables stores the copies, and builds snapshots from them.
+//
+// An object that headgate cannot use appears in the snapshot as a "fault".
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -117,7 +120,8 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 	if sameName := convert(t, objects, &networkingv1.Ingress{ObjectMeta: objectMeta("web", "u2", "6")}); sameName == other {
 		t.Error("an object of another kind with the same name must give a new copy")
 	}
-	// `other` has replaced `newer` in the cache, because both are the Service shop/web. A late deletion of `newer` must not remove it.
+	// `newer` and `other` are both the Service shop/web, but with different UIDs, so `other` has replaced `newer` in the cache. If the
+	// deletion of `newer` is reported late, `other` must stay in the cache.
 	objects.drop(newer)
 	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != other {
 		t.Error("dropping an object must not remove the object that has taken its name")
@@ -234,6 +238,7 @@ func TestParseResourceReadAndAdvice(t *testing.T) {
 	}
 }
 
+// The monitor tracks whether the API server can be reached. In its result, Since is the time at which Healthy last changed.
 func TestHealthIsLoggedOnlyWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -357,6 +362,7 @@ func TestServerAddresses(t *testing.T) {
 	if got := addresses.list(); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("127.0.0.1")}) || changed != 1 {
 		t.Errorf("dialed %v, %d changes", got, changed)
 	}
+	// Replace api.test by a name that DNS can resolve.
 	addresses.name = "localhost"
 	addresses.resolve(t.Context())
 	if len(addresses.resolved) == 0 {
@@ -427,7 +433,8 @@ func TestLoadKubeconfig(t *testing.T) {
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
 		t.Errorf("files %v", first.files)
 	}
-	// The result has two fingerprints. token covers the token file. contentHash covers the kubeconfig and its certificates.
+	// loadKubeconfig returns two hashes, with which the Source notices changed files. The field token is the hash of the token file. The field
+	// contentHash is the hash of the kubeconfig and its certificates.
 	writeFile(t, filepath.Join(folder, "token"), "two")
 	if again, _ := loadKubeconfig(config); again.contentHash != first.contentHash || again.token == first.token {
 		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
@@ -614,6 +621,7 @@ func expectVersion(t *testing.T, versions <-chan string, want string) {
 	}
 }
 
+// demotingHandler receives client-go's log messages, and lowers the level of each by one step.
 func TestClientGoLogLevelsAreLowered(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(demotingHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})})

@@ -23,7 +23,8 @@ import (
 // TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway, and each
 // replaces the manifests of the previous case. A label such as S01 only identifies a case. The cases use these helpers:
 //   - ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values.
-//   - A pod is an echo server. response.Echo holds its name and the request that it received.
+//   - A pod is an echo server. response.Echo holds its name and the request that it received. endpoint("pod1", "") describes such a
+//     pod for an EndpointSlice.
 //   - g.expectResponse(url, "200 pod1") expects this status from this pod.
 //   - In a manifest, @port(NAME) stands for the port of the echo server NAME, and g.expand fills it in.
 //   - g.resetManifests removes all manifests, and returns nginx's reload count.
@@ -228,7 +229,8 @@ func testUpstreamHashBy(t *testing.T, g *gateway) {
 	}
 }
 
-// With service-upstream, requests go to the Service's cluster IP instead of its pods. An echo server named "cluster" plays that role.
+// With service-upstream, requests go to the Service's cluster IP instead of its pods. The test has no kube-proxy, so an echo server named
+// "cluster" listens at the Service's cluster IP and port.
 func testServiceUpstreamAnnotation(_ *testing.T, g *gateway) {
 	service := g.expand(`
 apiVersion: v1
@@ -367,7 +369,7 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 	if len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
 		t.Errorf("unexpected problems for an unsupported variable: %+v", problems)
 	}
-	// The first use of the annotation may cause one nginx reload. Changing its value must cause none.
+	// The first use of the annotation may need a new profile in nginx.conf, and so one reload. Changing its value must cause none.
 	after := g.reloadCount()
 	if after > reloadsBefore+1 {
 		t.Errorf("%v reloads for one profile", after-reloadsBefore)
@@ -458,7 +460,8 @@ func testRetries(t *testing.T, g *gateway) {
 		}
 		return counted
 	}
-	// expectStatuses requires each wanted status at least once, and no other status.
+	// expectStatuses requires each wanted status at least once, and no other status. Only 200 means that the failed tries were retried. 200
+	// and 502 together mean that they were not.
 	expectStatuses := func(what string, got map[int]int, want ...int) {
 		t.Helper()
 		for _, status := range want {
@@ -516,7 +519,7 @@ func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
 	// Generate the certificate with tlsSecret. decode then extracts the certificate or the key from that Secret's manifest.
-	secret := tlsSecret(g.t, "unused", host, host)
+	secret := tlsSecret(g.t, "unused", host, host) // the Secret is never applied, so its name does not matter
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")
 		text, err := base64.StdEncoding.DecodeString(rest[:strings.IndexAny(rest, ",}")])

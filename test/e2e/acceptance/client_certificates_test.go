@@ -34,7 +34,8 @@ func verifyingIngress(host string, pairs ...string) string {
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	// Both CAs have the same name on purpose, because nginx separates TLS sessions only by the names of their CAs.
+	// Both CAs have the same name on purpose. nginx uses only the names of the CAs to decide whether a TLS session may be resumed, so equal
+	// names are the hard case for the tests of sessions below.
 	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
 	good := tlsClient{certificate: issueCertificate(t, ca, "b")}
 	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")}
@@ -48,7 +49,7 @@ func TestClientCertificates(t *testing.T) {
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
 		verifyingIngress("pass.test", "auth-tls-pass-certificate-to-upstream", "true", "ssl-redirect", "false"),
-		// pass.test also has a canary that takes all its requests.
+		// pass.test also has a canary Ingress, which sends all its requests to the Service "new". Verification must apply to them too.
 		canaryIngress("pass", "new", "canary-weight", "100"), g.service("new"),
 		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"),
 		verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
@@ -61,6 +62,7 @@ func TestClientCertificates(t *testing.T) {
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
 	g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, nil)))
 
+	// A label such as A12 only identifies a subtest.
 	g.subtest("A12 modes", func(*testing.T) {
 		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
 		for target, want := range map[string][3]int{
@@ -126,8 +128,9 @@ func TestClientCertificates(t *testing.T) {
 		g.requestOverTLS(deep, "deep.test", 200)
 	})
 	g.subtest("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
-	// Over plain HTTP, a client has no certificate, and forged headers must not replace one. Only the paths of the Ingresses "clear" and
-	// "solver" are served. Those Ingresses ask for no certificate themselves, and are not redirected to HTTPS.
+	// Over plain HTTP, a client has no certificate, and forged headers must not stand in for one. A path that requires a certificate is
+	// redirected to HTTPS (308), or gets 400 if it is not redirected. Only the paths of the Ingresses "clear" and "solver" are served, because
+	// those Ingresses ask for no certificate themselves, and are not redirected.
 	g.subtest("http", func(*testing.T) {
 		for target, want := range map[string]string{
 			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",
@@ -136,8 +139,8 @@ func TestClientCertificates(t *testing.T) {
 			g.expectResponse("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
 		}
 	})
-	// If the SNI name differs from the Host header, the request gets 421 Misdirected Request. For an IP address, the client sends no SNI at
-	// all, and gets 400.
+	// The client makes the TLS handshake for one name (SNI), and then requests a protected host. It gets 421 Misdirected Request. If that name
+	// is an IP address, the client sends no SNI at all, and gets 400.
 	g.subtest("a connection to another name", func(*testing.T) {
 		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
 			for _, http2 := range []bool{false, true} {
@@ -147,8 +150,8 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.subtest("variables show only a certificate that the route has checked", func(t *testing.T) {
-		// Both hosts redirect to "/$ssl_client_verify". The connection is made for checked.test, which verifies the certificate. A request for
-		// variables.test on such a connection must not see that result.
+		// Both hosts redirect to "/$ssl_client_verify". Both requests use the SNI checked.test, so the handshake verifies the certificate. Only
+		// the redirect of checked.test may show SUCCESS. The request for variables.test may also be rejected with 421.
 		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
 			to := g.requestOverTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
 			if strings.Contains(to, "SUCCESS") != want {
@@ -156,7 +159,8 @@ func TestClientCertificates(t *testing.T) {
 			}
 		}
 	})
-	// The stranger's certificate is valid on other.test. A session from there must not admit the client to on.test.
+	// The stranger's certificate is valid on other.test. Resuming a TLS session from there must not admit the client to on.test.
+	// crossHostSessionCache offers its latest session to any host.
 	g.subtest("a session of another host, TLS 1.3", func(t *testing.T) {
 		for _, sni := range []string{"on.test", "127.0.0.1"} {
 			sessions := &crossHostSessionCache{}
@@ -188,6 +192,7 @@ func TestClientCertificates(t *testing.T) {
 		}
 		g.requestOverTLS(good, "on.test", 200)
 		g.requestOverTLS(revoked, "on.test", 400)
+		// Even optional_no_ca, which accepts a certificate from an unknown CA, rejects a revoked one.
 		g.requestOverTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
 		if to := g.requestOverTLS(revoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
 			t.Errorf("redirected to %q", to)
@@ -242,11 +247,12 @@ func TestCiphersOfOneHost(t *testing.T) {
 		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM),
 		tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
-	// headgate needs some time to find out which cipher lists nginx rejects. Even during that time, a request must not get 200.
+	// headgate needs some time to find out which cipher lists nginx rejects. Even during that time, a client without a certificate must not
+	// get 200.
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503)
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
-	// The client prefers GCM. Only server.test both prefers CBC and enforces its own order.
+	// The client prefers GCM. server.test and client.test both list CBC first, but client.test lets the client's order decide.
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
 		if got := g.requestOverTLS(offering(gcm, cbc), host, 200).Must(g.t).TLS.CipherSuite; got != want {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))

@@ -23,11 +23,12 @@ import (
 )
 
 // startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first,
-// but must exist, because a new gateway serves nothing without it.
+// but must exist, because a new gateway serves nothing without it. extra is further YAML for headgate.yaml.
 //
 // The tests in this file also use these helpers:
 //   - echoIngress(name, annotation, value, ...) routes <name>.test to the backend "echo". ingress takes a name, host, path,
 //     path type and Service. The Ingresses named "own" have annotations that override the ConfigMap.
+//   - A label such as E08 in the name of a subtest only identifies that subtest.
 //   - g.applyAuth applies manifests together with the Services of the backends "echo" and "auth".
 //   - g.expectResponse(url, "200 echo", headers...) expects this status and backend. In the response, Header holds the headers
 //     that the client got, and Echo.Header holds those that the backend "echo" got.
@@ -186,7 +187,7 @@ func TestConfigMapClientAddress(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.applyAuth(echoIngress("plain"))
-	// PROXY protocol headers. v1 still lacks its destination port, and v2 is from 192.168.0.2 to port 8443.
+	// Headers of the PROXY protocol. v1 is from 192.168.0.1, and each use appends the destination port. v2 is from 192.168.0.2 to port 8443.
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
 	forwardingHeaders := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
@@ -198,6 +199,7 @@ func TestConfigMapClientAddress(t *testing.T) {
 
 	g.subtest("H04 proxy-protocol", func(*testing.T) {
 		g.setConfigMap(entries{"use-proxy-protocol": "true"})
+		// The PROXY header overrides the forwarding headers. If it names the destination port 443, the request counts as HTTPS.
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"1234\r\n", forwardingHeaders...), forwarded("192.168.0.1", "1234", "http"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n"), forwarded("192.168.0.1", "443", "https"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTPS, v2), forwarded("192.168.0.2", "8443", "https"))
@@ -208,7 +210,8 @@ func TestConfigMapClientAddress(t *testing.T) {
 	// The test connects from 127.0.0.1, which is outside the trusted range, so both kinds of headers are ignored.
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", httpPort, "http"))
-	// Without the PROXY protocol, the client IP comes from X-Forwarded-For, and then from the header that forwarded-for-header names.
+	// Without the PROXY protocol, the client IP comes from a header: X-Forwarded-For in the first configuration, and CF-Connecting-IP in the
+	// second.
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.1, 127.0.0.1", "443", "https"))
 	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
@@ -242,6 +245,7 @@ func TestConfigMapHeaders(t *testing.T) {
 		})
 		g.expectHeaderValues(response.Header, entries{"X-Frame-Options": wantFrameOptions, "X_Host": name + ".test$", "Server": ""})
 	}
+	// replies.test leads to the backend "auth", so the test can choose its response headers. The ConfigMap hides one and replaces the other.
 	g.expectHeaderValues(g.expectResponse("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
 		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
@@ -257,7 +261,8 @@ func TestConfigMapCompression(t *testing.T) {
 		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
 		"enable-brotli": "true", "brotli-level": "6", "brotli-min-length": "10", "brotli-types": "text/plain",
 	})
-	// The 404 page gets Brotli. The backend's JSON is only listed for gzip, so it stays uncompressed while it is shorter than 1k.
+	// The 404 page is text/plain, so it gets Brotli. The backend's JSON is only listed for gzip, so it stays uncompressed while it is shorter
+	// than 1k.
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
 		"Content-Encoding": "br", "Vary": "Accept-Encoding",
 	})
@@ -284,7 +289,7 @@ func TestConfigMapTLS(t *testing.T) {
 		defer func() { _ = conn.Close() }()
 		return tls.CipherSuiteName(conn.ConnectionState().CipherSuite)
 	}
-	// TLS 1.3 prefers AES-128 only as long as nobody has chosen ciphers.
+	// By default, headgate prefers AES-128 for TLS 1.3. Setting ssl-ciphers restores OpenSSL's own order, which has AES-256 first.
 	g.expectContains(suite("www.a.test"), "TLS_AES_128_GCM_SHA256")
 	g.setConfigMap(entries{"ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-GCM-SHA256"})
 	g.await("TLS 1.3 has OpenSSL's order", func() bool { return suite("www.a.test") == "TLS_AES_256_GCM_SHA384" })
@@ -318,6 +323,8 @@ func TestConfigMapDefaults(t *testing.T) {
 		"custom-http-errors": "404, 503",
 	}
 	g.setConfigMap(data)
+	// `large` makes the backend send a response header of 40,000 bytes. The request carries that header too, which is why the gateway is
+	// started with a larger largeHeaderBufferSize.
 	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	// post sends a body of 2000 bytes, and returns the status.
 	post := func(host string) string {
@@ -359,6 +366,7 @@ func TestConfigMapAccessLog(t *testing.T) {
 	file := filepath.Join(product.PublicDir(t), "access.log")
 	g := startWithConfigMap(t, "accessLog: {path: "+file+"}")
 	g.applyAuth(ingress("a", "a.test", "/shop", "Prefix", "echo"))
+	// The field "all" uses every variable that headgate supports in a log format.
 	g.setConfigMap(entries{
 		"log-format-escape-json": "true", "skip-access-log-urls": "/shop/health",
 		"log-format-upstream": `{"uri": "$request_uri", "agent": "$http_user_agent", "token": "$http_authorization", "odd": "'; }",

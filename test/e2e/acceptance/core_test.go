@@ -19,10 +19,11 @@ import (
 // manifests of the previous case, so leftover state would make them fail.
 //
 // A label such as P01 only identifies a case. The cases use these helpers from other files:
-//   - ingress(name, host, path, pathType, service, extras...) returns an Ingress for port 80 of the Service.
+//   - ingress(name, host, path, pathType, service, extras...) returns an Ingress of the class "edge", for port 80 of the Service.
 //   - The extras are annotations(name, value, ...), tlsSection(secretName, hosts...), created(timestamp), or any line of YAML.
 //     A line that starts with "spec:" goes into the spec, and other lines go into the metadata.
-//   - g.service("a") starts an echo backend named a, and returns the manifests of its Service.
+//     annotations adds the prefix nginx.ingress.kubernetes.io/ to each name.
+//   - g.service("a") starts an echo backend named a, and returns the manifests of its Service. Port 80 has the name "web".
 //   - tlsSecret(t, secretName, commonName, hosts...) returns a Secret with a new certificate.
 //   - g.apply(join(manifests...)) replaces all manifests, and waits until they are in effect.
 //   - g.expectResponse(url, "200 a", headers...) expects status 200 from the backend a. The response's field Echo is the
@@ -278,7 +279,8 @@ kind: Service
 metadata: {name: svc}
 spec: {ports: [{name: web, port: 80}]}
 `
-	// Each EndpointSlice points the Service svc at one echo backend. g.expand fills in that backend's address and port.
+	// endpoint("pod1", "") describes the echo backend pod1, without conditions, and g.expand fills in its address and port.
+	// endpointSlice("s1", "svc", ...) then makes that backend an endpoint of the Service svc.
 	slice1 := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
 	slice2 := endpointSlice("s2", "svc", g.expand(endpoint("pod2", "")))
 	reloadsBefore := g.resetManifests()
@@ -335,6 +337,7 @@ func testUntrustedForwardedHeaders(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
 	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost",
 		"X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
+	// The backend must get the gateway's own view of the connection. The client's values survive only in the X-Original-* headers.
 	_, port, _ := net.SplitHostPort(g.HTTP)
 	expectBackendHeaders(t, response, map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "h.test", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http",
@@ -357,6 +360,7 @@ func expectBackendHeaders(t *testing.T, response httpclient.Response, want map[s
 	}
 }
 
+// Here the test client counts as a trusted proxy, so the gateway believes its X-Forwarded-* headers.
 func TestForwardedTrusted(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
@@ -370,6 +374,7 @@ func TestForwardedTrusted(t *testing.T) {
 	})
 	response = g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-Host: a.com, b")
 	expectBackendHeaders(t, response, map[string]string{"X-Forwarded-Host": "a.com"})
+	// X-Forwarded-Proto also decides whether a request is redirected to HTTPS.
 	g.expectResponse("http://tls.test/", "308")
 	g.expectResponse("http://tls.test/", "200 echo", "X-Forwarded-Proto: https")
 }
@@ -404,6 +409,7 @@ func testWebSocketSurvivesChanges(t *testing.T, g *gateway) {
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the upgrade was answered %d", response.StatusCode)
 	}
+	// Each round changes the configuration, and then checks that the backend still echoes a line over the same connection.
 	for i := range 5 {
 		g.apply(join(rules, ingress("other", fmt.Sprintf("other-%d.test", i), "/", "Prefix", "echo")))
 		if _, err := fmt.Fprintf(conn, "line %d\n", i); err != nil {
@@ -494,6 +500,7 @@ func testIngressClassSelection(_ *testing.T, g *gateway) {
 		ingress("byannotation", "byannotation.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: nginx}"),
 		ingress("other", "other.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: traefik}"),
 		withoutClass, g.service("echo"))
+	// byclass.test is served only while the controller of its class "theirs" is ingress-nginx or headgate.
 	g.apply(join(rules, class("k8s.io/ingress-nginx")))
 	g.expectResponse("http://byclass.test/", "200 echo")
 	g.expectResponse("http://byannotation.test/", "200 echo")
@@ -575,6 +582,7 @@ func testRegexPaths(_ *testing.T, g *gateway) {
 	g.expectResponse("http://ids.test/id/123a", "200 echo")
 	g.expectResponse("http://foo.test/foo/x", "200 echo")
 	g.expectResponse("http://foo.test/FOO", "200 echo")
+	// The Ingress "lower" turns the Exact path /Upper of the same host into a regex too.
 	g.expectResponse("http://both.test/upper/anything", "200 a")
 	g.expectResponse("http://both.test/bcd", "200 b")
 }
@@ -606,8 +614,8 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 		{"Prefix", "/ /aaa /aaa/bbb", "/aaa/bbb", "/aaa/bbb"},
 		{"Prefix", "/ /aaa /aaa/bbb", "/ccc", "/"},
 		{"Prefix", "/aaa", "/ccc", ""},
-		// This row has a Prefix rule and then an Exact rule for the same path, and the Exact rule must win. The loop below stores the Exact
-		// rule's Service last, so that is the Service in serviceByPath["/foo"].
+		// This row has two rules for the same path: first Prefix, then Exact. The Exact rule must win. In the loop below, its Service overwrites
+		// that of the Prefix rule in serviceByPath["/foo"], and so becomes the expected one.
 		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"},
 	} {
 		// Each rule gets its own Ingress and Service, so the name of the responding backend shows which rule has matched.

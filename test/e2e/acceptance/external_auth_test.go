@@ -17,20 +17,23 @@ const (
 	signedIn = "Verdict: 200"                                // the request header that makes that server allow a request
 )
 
-// These cases cover external authentication with auth-url. Request headers control the fake authentication server:
-// "Verdict: 200" sets its status (401 by default), "Reply: Name: value" adds a response header, "Large: Name" adds a 16 KiB header,
-// and "Raw" gives a whole response with "|" for CRLF. The expected response "200 echo" means that the request reached the backend.
+// These cases cover external authentication with auth-url. A label such as A05 only identifies a case. Request headers control the fake
+// authentication server:
+//   - "Verdict: 200" sets its status, which is 401 by default. "Verdict: hang" makes it never respond.
+//   - "Reply: Name: value" adds a response header, and "Large: Name" adds one of 16 KiB.
+//   - "Raw" gives a whole response, with "|" for CRLF.
 //
 // All cases share one gateway and one authentication server, whose latest request is server.Last(). They use these helpers:
 //   - echoIngress("h", name, value, ...) is an Ingress with these annotations. It routes h.test to the backend "echo", which reports the
 //     request that it has received in response.Echo.
 //   - applyAuth applies manifests together with the Services "echo" and "auth" (the authentication server).
-//   - expectResponse(url, want, headers...) sends a GET request with these headers.
+//   - expectResponse(url, want, headers...) sends a GET request with these headers. "200 echo" means that it reached the backend.
 //   - expectHeaderPairs(header, name, value, ...) checks headers. "" means absent, and " | " separates the values of a repeated header.
 //   - expectAuthCalls(server, n, request) expects the status 200 after exactly n calls to the authentication server.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
-	// The gateway takes the published address for its own, which testAuthProducts needs. Nothing connects to that address.
+	// testAuthProducts needs a hostname that resolves to the gateway itself. The gateway recognizes such a name by its published address.
+	// Nothing connects to that address.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
 		"A05 sign-in and cookies": testAuthSignIn,
 		"A06 headers":             testAuthResponseHeaders,
@@ -61,7 +64,7 @@ func testAuthSignIn(g *gateway, _ backendServer) {
 	g.expectHeaderPairs(g.expectResponse("http://h.test/", "403", "Verdict: 403", cookieA).Header, "Set-Cookie", "")
 	g.expectHeaderPairs(g.expectResponse("http://always.test/", "401", cookieA, "Reply: WWW-Authenticate: Bearer").Header, "Set-Cookie", "a=1",
 		"WWW-Authenticate", "Bearer")
-	for range 3 { // repeat, because a worker's first challenge takes a different code path
+	for range 3 { // repeat, because an nginx worker handles its first WWW-Authenticate response in a different code path
 		g.expectHeaderPairs(g.expectResponse("http://always.test/", "401", "Reply: WWW-Authenticate: Negotiate", "Reply: WWW-Authenticate: NTLM",
 			`Reply: WWW-Authenticate: Basic realm="a"`).Header,
 			"WWW-Authenticate", `Negotiate | NTLM | Basic realm="a"`)
@@ -139,7 +142,7 @@ func testAuthLongValues(g *gateway, server backendServer) {
 	}
 }
 
-// A cached decision ends when the Ingress is edited, and when its duration expires.
+// A cached decision ends when the Ingress is edited, and when its duration expires. "200 1h" caches the status 200 for an hour.
 func testAuthCacheExpiry(g *gateway, server backendServer) {
 	signedInRequest := httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}
 	// In each round, the edit must cause one new call. The second round leaves a decision that expires after one second.
@@ -183,8 +186,8 @@ func testAuthFailures(g *gateway, _ backendServer) {
 	g.awaitProblem("missing", "BackendNotFound", "")
 }
 
-// The cache key consists of the request headers A and B, and only the status 200 is cached. Requests with the same key share one decision
-// and its User header, even if their paths differ.
+// The cache key consists of the request headers A and B, and only the status 200 is cached. Requests with the same key share one decision,
+// even if their paths and harmless headers differ. The cached decision includes the User header from the authentication server.
 func testAuthCache(g *gateway, server backendServer) {
 	pairs := []string{
 		"auth-url", authURL, "auth-cache-key", "$http_a$http_b", "auth-cache-duration", "200 1h", "auth-response-headers", "User",
@@ -208,8 +211,9 @@ func testAuthCache(g *gateway, server backendServer) {
 	// The cache is separate for each Ingress and host.
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: signedInHeaders})
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: signedInHeaders})
-	// The decision is not cached if the key is empty (the request has neither A nor B), or if the authentication server's response has
-	// Set-Cookie, Cache-Control: no-store or Vary: Cookie. The map goes from a request header to a header of that response.
+	// The decision is not cached if the key is empty, as in the first case, whose request has neither A nor B. It is not cached either if the
+	// authentication server's response has Set-Cookie, Cache-Control: no-store or Vary: Cookie. Each case has a header for the request, and a
+	// header for that response.
 	for key, reply := range map[string]string{
 		"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie",
 	} {
@@ -246,14 +250,15 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	}
 }
 
-// The hostname in auth-url is resolved through DNS and sent as SNI, even if an Ingress serves the same hostname.
+// The hostname in auth-url is resolved through DNS and sent as SNI, even if an Ingress serves the same hostname. Here the Ingresses "sso"
+// and "claimed" serve such hostnames, and must not get the calls.
 // In the manifest, "@port(secure)" stands for the port of the test server "secure".
 func testAuthServerByDNSName(g *gateway, _ backendServer) {
 	secure := g.startAuthServer("secure", httptest.NewTLSServer)
 	g.dns.records.Store(&map[string]string{"sso.test.": "127.0.0.1"}) // the fake DNS server knows sso.test, but not claimed.test
 	g.applyAuth(echoIngress("h", "auth-url", "https://sso.test:@port(secure)/check"), echoIngress("sso"),
 		echoIngress("unknown", "auth-url", "http://claimed.test/"), echoIngress("claimed"))
-	// The response is 401 as soon as the gateway has resolved the name.
+	// Wait until the gateway has resolved sso.test. It can then reach the server, which responds with 401.
 	g.await("the name", func() bool {
 		return g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Status == http.StatusUnauthorized
 	})
@@ -319,6 +324,7 @@ func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 		return echoIngress(satisfy, "auth-url", authURL, "auth-type", "basic", "auth-secret", "users", "satisfy", satisfy)
 	}
 	g.applyAuth(ingressWithBothMethods("all"), ingressWithBothMethods("any"), usersSecret("users", "auth", passwordFile))
+	// If both methods reject a request, the client gets the challenges of both.
 	g.expectHeaderPairs(g.expectResponse("http://any.test/", "401", "Reply: WWW-Authenticate: Negotiate",
 		"Reply: WWW-Authenticate: Bearer").Header,
 		"WWW-Authenticate", `Basic realm="" | Negotiate | Bearer`)
@@ -332,6 +338,7 @@ func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 		{headers: []string{signedIn}, all: "401", any: "200 echo"},
 		{headers: []string{password, signedIn}, all: "200 echo", any: "200 echo"},
 		{headers: []string{"Verdict: 403"}, all: "401", any: "401"},
+		// With satisfy: all, the missing password is found first. With satisfy: any, the server's failure decides.
 		{headers: []string{"Verdict: 502"}, all: "401", any: "500"},
 	} {
 		g.expectResponse("http://all.test/", c.all, c.headers...)
@@ -391,8 +398,8 @@ func testAuthInExplain(g *gateway, server backendServer) {
 	}
 }
 
-// The setting globalAuth protects every route, unless its path is in noAuthLocations, or its Ingress opts out or has its own auth-url.
-// The invalid value "no" does not opt out.
+// The setting globalAuth protects every route, unless its path is in noAuthLocations, or its Ingress opts out or has its own auth-url. The
+// invalid value "no" does not opt out. The auth-url of own.test is the echo backend, which allows every request.
 func TestGlobalAuth(t *testing.T) {
 	t.Parallel()
 	runAuthCases(t, "globalAuth: {url: '"+authURL+"', responseHeaders: [User]}\nnoAuthLocations: [/noauth]\n",

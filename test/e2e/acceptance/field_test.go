@@ -13,6 +13,7 @@ import (
 
 // realWorldCases returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
 // users have run into. The cases share one gateway. Cases that need other settings are separate tests.
+//
 // A label such as F01 only identifies a case. An expected response such as "200 site" is a status and the name of the backend that
 // responded.
 //
@@ -157,7 +158,8 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 	if response := g.expectResponse("http://guarded.test/x", "403"); response.Header.Get("Location") != "" {
 		t.Errorf("a rejected client got the redirect target %s", response.Header.Get("Location"))
 	}
-	// A target whose host comes from a capture group is invalid. All paths that the regex matches then return 503.
+	// A target whose host comes from a capture group is invalid. The paths that its regex matches then return 503, while the host's other
+	// paths are still served.
 	g.expectResponse("http://bad.test/old/x", "503")
 	g.expectResponse("http://bad.test/x", "200 site")
 	if problems := fmt.Sprint(g.problemsOf("bad")); !strings.Contains(problems, `"https://$1.test/" names no host`) {
@@ -201,7 +203,8 @@ func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
 	}
 }
 
-// The Helm chart of Argo CD proposes ssl-passthrough, and names a Secret that does not exist. That must not count as a problem.
+// The Helm chart of Argo CD proposes ssl-passthrough, and names a TLS Secret that does not exist. The backend terminates TLS itself, so the
+// missing Secret must not count as a problem.
 func testArgoCDPassthrough(t *testing.T, g *gateway) {
 	address, _ := g.startTLSBackend("argocd", "argocd.test")
 	host, port, _ := net.SplitHostPort(address)
@@ -233,9 +236,8 @@ endpoints: [{addresses: [%s]}]
 	}
 }
 
-// Only hosts with TLS get an HSTS header, because browsers would otherwise refuse plain HTTP for them and their subdomains for a year.
-// If a newer Ingress from another namespace adds TLS to a host, the older paths stay available over HTTP and get no HSTS.
-// "max-age=1" is the echo backend's own header.
+// Only hosts with TLS get an HSTS header. On any other host, it would make browsers refuse plain HTTP for that host and its subdomains for
+// a year. If a newer Ingress from another namespace adds TLS to a host, the older paths stay available over HTTP and get no HSTS.
 func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 	const header = "Strict-Transport-Security"
 	g.apply(join(
@@ -246,7 +248,7 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 			ingress("new", "shared.test", "/new", "Prefix", "echo", created("2021-01-01T00:00:00Z"), tlsSection("", "shared.test"))),
 		inNamespace("other", g.service("echo")),
 		g.service("echo")))
-	// None of these responses may have the gateway's HSTS header.
+	// None of these responses may have the gateway's HSTS header. The value "max-age=1" is allowed, because the echo backend sends it itself.
 	for url, want := range map[string]string{
 		"https://plain.test/": "200 echo", "https://nobody.test/": "404", "https://shared.test/": "200 echo",
 		"http://shared.test/": "200 echo", "http://shared.test/new": "308",
@@ -277,7 +279,8 @@ func testSecretWithoutHost(t *testing.T, g *gateway) {
 	}
 }
 
-// Another namespace's wildcard certificate is not used for existing hosts that have the default certificate.
+// A wildcard certificate from another namespace must not replace the default certificate of hosts that have an Ingress of their own. It
+// applies only to the remaining hosts, such as else.corp.test.
 func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -336,7 +339,8 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 		inNamespace("other", ingress("api", "h.test", "/api/(.*)", "Prefix", "other", created("2021-01-01T00:00:00Z"),
 			annotations("rewrite-target", "/$1"), tlsSection("", "h.test"))),
 		inNamespace("other", g.service("other")), g.service("site"), g.service("shop")))
-	// The older paths keep their case-sensitive prefix matching, and stay on HTTP. Only the newer path /api redirects to HTTPS.
+	// The two newer paths are regexes, and the first of them matches every request. The older paths must still win, keep their case-sensitive
+	// prefix matching, and stay on HTTP. Only the newer path /api redirects to HTTPS.
 	g.expectResponse("http://h.test/", "200 site")
 	g.expectResponse("http://h.test/Shop/x", "200 shop")
 	g.expectResponse("http://h.test/shop", "200 site")

@@ -80,8 +80,9 @@ func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
 // X-Forwarded-Host normally replaces the Host that the backend receives. It must not do so if it names a protected host (admin.test),
 // because the request has not passed that host's access control. An unprotected or unknown host (www.test, cdn.test) is passed on.
 func testForwardedHostCannotNameProtectedHost(g *gateway, _ backendServer) {
-	// admin.test is protected by globalAuth. The requests go to five other hosts, which differ in how they are proxied: h and copied have
-	// globalAuth too, while ban, open and tuned opt out of it. copied and ban have a snippet, and tuned has its own proxy settings.
+	// globalAuth protects admin.test. The forged header must have no effect, whichever way the requested host is proxied:
+	//   - h has globalAuth, and copied has globalAuth and a snippet.
+	//   - open opts out of globalAuth. So do ban, which has a snippet, and tuned, which has its own proxy settings.
 	g.applyAuth(echoIngress("h"), echoIngress("admin"), echoIngress("copied", locationSnippet, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		echoIngress("ban", "enable-global-auth", "false", locationSnippet, "if ($http_host = admin.test) { return 403; }"),
 		echoIngress("open", "enable-global-auth", "false"), echoIngress("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
@@ -147,6 +148,7 @@ spec:
 `)
 	g.expectResponse("http://route.test/a", "200 echo", withForgedHeaders(signedIn)...)
 	g.expectNoForgedValues(authServer.Last())
+	// X-Forwarded-Prefix must have the value from the route's own filter, not the client's.
 	g.expectHeaderPairs(authServer.Last().Header, "X-Forwarded-Host", "route.test", "X-Forwarded-Prefix", "/own")
 	response := g.expectResponse("http://route.test/a", "200 echo", signedIn, "X-Forwarded-Host: admin.test")
 	if response.Echo.Host != "route.test" {
@@ -166,7 +168,8 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	g.expectResponse("http://path.test/report", "200 echo", signedIn, "Cookie: sess_0=good")
 	g.expectResponse("http://path.test/report", "401")
 
-	// A cached decision covers other paths only if the key names a credential and omits $request_uri. That is true only on cookie.test.
+	// A cached decision may be reused for another path only if the cache key names a credential and omits $request_uri. The key of cookie.test
+	// does both. The key of path.test has $request_uri, and the key of constant.test names no credential.
 	for host, callsForOtherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
 		url := "http://" + host + "/a"
 		withSession := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
@@ -174,7 +177,8 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 		g.expectAuthCalls(authServer, 1, httpclient.Request{URL: url, Header: withSession()})
 		g.expectAuthCalls(authServer, 0, httpclient.Request{URL: url, Header: withSession("Accept: text/css")})
 		g.expectAuthCalls(authServer, callsForOtherPath, httpclient.Request{URL: url + "b", Header: withSession()})
-		// Each of these requests differs in a way that could change the decision, so each gets its own cache entry.
+		// Each of these requests differs in a way that could change the decision. So it needs its own call to the server, and only its repetition
+		// comes from the cache.
 		for _, other := range []httpclient.Request{
 			{URL: url, Header: []string{signedIn, "Cookie: sess=1; sess_0=good"}},
 			{URL: url, Header: withSession("Authorization: Bearer good")}, {URL: url, Header: withSession("X-Any-Key: good")},
@@ -187,12 +191,13 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	}
 }
 
-// The gateway removes headers such as CF-Connecting-IP and X-Forwarded-User unless a trusted proxy sent them. An nginx snippet that
-// denies or limits requests by such a header must still work, but no snippet may copy the value to the backend.
+// The gateway removes headers such as CF-Connecting-IP and X-Forwarded-User unless a trusted proxy sent them. An nginx snippet that denies
+// or limits requests by such a header must still see the header's value. But no snippet may copy that value to the backend.
 func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 	t.Parallel()
-	// The client is not a trusted proxy in either configuration. Each value is the response of an allow snippet to a request with
-	// X-Forwarded-User. The header satisfies the snippet only in the first configuration, which has no trusted proxies at all.
+	// The test runs with two configurations, and in neither is the client a trusted proxy. They differ for a snippet that admits only requests
+	// with X-Forwarded-User. Without any trusted proxies, the client's header satisfies that snippet (200). If some other address is a trusted
+	// proxy, it does not (403).
 	for config, wantWithUserHeader := range map[string]string{
 		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
 	} {
@@ -247,6 +252,7 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 		// The snippet of copies.test tries four ways to pass the header's value to the backend. None of them may work.
 		g.expectHeaderPairs(g.expectResponse("http://copies.test/", "200 echo", forwardedUserHeader).Echo.Header,
 			"X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
+		// The gateway warns the owner of an Ingress whose snippet relies on such a header.
 		g.awaitProblem("tunnel", "DoubtfulInput", "clients can forge")
 	}
 }

@@ -173,8 +173,11 @@ func hasHeader(h http.Header, line string) bool {
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
 }
 
-// satisfies evaluates an assertion such as "status 403", "up X-Key: 1" (the backend got that header) or "no header Server".
-// checkOther evaluates the kinds of assertion that are not about the exchange.
+// satisfies evaluates an assertion from the tables. These kinds are about the exchange, and checkOther evaluates all others:
+//   - "status 403", "header X-Key: 1" and "body has TEXT" test the response.
+//   - "backend" means that the backend got the request. "up X-Key: 1" and "uri /a" test the headers and the URI that it got.
+//   - "auth X-Key: 1" tests the headers that the authentication server got.
+//   - "no" negates the rest of the assertion, as in "no header Server".
 func (e exchange) satisfies(assertion string, checkOther func(kind, rest string) bool) bool {
 	kind, rest, _ := strings.Cut(assertion, " ")
 	switch kind {
@@ -226,7 +229,8 @@ func TestSnippetCases(t *testing.T) {
 		mainSnippet += c.snippets["main-snippet"]
 		manifests = append(manifests, c.manifest())
 	}
-	// The ConfigMap is named s60, because problems are looked up by case ID, and case s60 expects the ConfigMap's problems.
+	// The case s60 expects a problem about its main-snippet, which headgate reports on the ConfigMap. The test looks problems up by the case's
+	// ID, so the ConfigMap is named s60 too.
 	manifests = append(manifests,
 		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}",
 			httpSnippet, mainSnippet))
@@ -238,8 +242,10 @@ func TestSnippetCases(t *testing.T) {
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)
 	var problems map[string]string
-	// Wait until nginx has checked the regular expressions (the case bad-regex has a problem), the ConfigMap has been read (s60), and
-	// the variable that it defines is known (s46 has no problem).
+	// Wait for three signs that the gateway has processed everything:
+	//   - The case bad-regex has a problem, so nginx has checked the regular expressions.
+	//   - s60 has its problem, so the ConfigMap has been read.
+	//   - s46 has no problem, so the variable that it takes from the ConfigMap's http-snippet is known.
 	g.await("the problems are reported", func() bool {
 		problems = g.problemMessages()
 		return problems["bad-regex"] != "" && strings.Contains(problems["s60"], "main-snippet") && problems["s46"] == ""

@@ -65,9 +65,11 @@ func startFlakyService(t *testing.T) string {
 
 // This test checks the trace context that backends receive, and the spans that the gateway exports to an OpenTelemetry collector.
 //
-// awaitSpans takes a request path and the expected span names. "GET /cart, pick, GET" stands for the server span (spans[0]), the
-// choice of an endpoint (spans[1]) and the request to that endpoint (spans[2]). A retry adds another "pick, GET". A suffix such as
-// "!503" is the error type of a failed span. If awaitSpans gets several such lists, any of them may match.
+// awaitSpans takes a request path and the expected span names. "GET /cart, pick, GET" stands for the server span (spans[0]), the choice of
+// an endpoint (spans[1]) and the request to that endpoint (spans[2]). The server span is named after the route's path, not the request's. A
+// retry adds another "pick, GET". A suffix such as "!503" is the error type of a failed span. If awaitSpans gets several such lists, any of
+// them may match.
+//
 // The expected response "200 echo" comes from the backend "echo", which reports the request that it has received in Echo.
 //
 // The word "hush" marks secrets, and "quiet" marks requests that must not be traced. Neither word may reach the collector.
@@ -77,7 +79,8 @@ func TestTracing_Integration(t *testing.T) {
 	tracingConfig := func(extraFields string) string {
 		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", traceCollector.address, extraFields)
 	}
-	// share is the sampling rate. At 0%, a request is only exported for a special reason, such as a sampled parent or an error.
+	// share is the sampling rate. At 0%, a request is only exported for a special reason, such as a sampled parent or an error. With
+	// propagateUnsampled, backends get a trace context even for requests that are not sampled.
 	g := startGateway(t, tracingConfig("share: 0%, propagateUnsampled: true"))
 	_, port, _ := net.SplitHostPort(g.echo("echo").Address)
 	// hostIngress routes <name>.test to a Service. pairs holds annotation names and values.
@@ -93,7 +96,7 @@ func TestTracing_Integration(t *testing.T) {
 		hostIngress("untraced", "moody", "enable-opentelemetry", "false"),
 		hostIngress("named", "echo", "enable-opentelemetry", "true", "opentelemetry-operation-name", "$request_method ${service_name} $other"),
 		hostIngress("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
-		// The Service "moody" acts as the authentication server, and its header Seen is passed on to the backend.
+		// The Service "moody" acts as the authentication server. Its header Seen, with the traceparent that it got, is passed on to the backend.
 		hostIngress("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		hostIngress("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
 	// contextAtBackend sends a request and returns the trace headers that the backend received.
@@ -147,6 +150,7 @@ func TestTracing_Integration(t *testing.T) {
 			usedTraceIDs[traceID] = true
 		}
 
+		// With tracing turned off for the Ingress, the client's header passes through, and not even the failure is exported.
 		got = g.expectResponse("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen")
 		if "traceparent: "+got != sampledParent {
 			t.Errorf("without tracing, the backend got %q", got)
@@ -198,7 +202,7 @@ func TestTracing_Integration(t *testing.T) {
 		}
 		g.expectResponse("http://closed.test/closed", "502")
 		const failed = "GET / !502, pick, GET !connect_failed"
-		// OpenResty calls the balancer once more after the last attempt (see spare_try.lua), which adds a span.
+		// OpenResty may call the balancer once more after the last attempt. The balancer refuses that retry, which adds a span.
 		traceCollector.awaitSpans(g, "/closed", failed, failed+", pick !retry_refused")
 		g.expectResponse("http://late.test/hang", "504", sampledParent)
 		traceCollector.awaitSpans(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
@@ -241,6 +245,7 @@ func TestTracing_Integration(t *testing.T) {
 		}, &topOutput)
 	})
 	g.subtest("slow requests are exported without having had a context", func(t *testing.T) {
+		// Without propagateUnsampled, the backend gets no trace context. The request is exported only afterwards, because it took over 50 ms.
 		reloadWithTracing(tracingConfig("share: 0%, slow: 50ms"))
 		if got := g.expectResponse("http://moody.test/slow", "200").Header.Get("Seen"); got != "" {
 			t.Errorf("the backend got %q", got)
@@ -248,6 +253,7 @@ func TestTracing_Integration(t *testing.T) {
 		traceCollector.awaitSpans(g, "/slow", "GET /, pick, GET")[0].expectAttributes(t, "headgate.sampling.reason=slow")
 	})
 	g.subtest("annotations win over the configuration", func(t *testing.T) {
+		// With allRoutes: false, only an Ingress with enable-opentelemetry is traced. Only "trusting" also overrides trustIncoming.
 		reloadWithTracing(tracingConfig("share: 100%, allRoutes: false, trustIncoming: false"))
 		if got, _ := contextAtBackend("http://shop.test/cart/quiet"); got != "" {
 			t.Errorf("the backend of a route that is not traced got %q", got)
@@ -264,7 +270,8 @@ func TestTracing_Integration(t *testing.T) {
 	})
 	g.subtest("off", func(t *testing.T) {
 		reloadWithTracing("")
-		// Only exemplars need the OpenMetrics format, which ends with "# EOF".
+		// The metrics use the OpenMetrics format, which ends with "# EOF", only for the sake of exemplars. Without tracing, they must be plain
+		// text.
 		if got, _ := contextAtBackend("http://named.test/quiet"); got != "" || strings.Contains(scrape(), "# EOF") {
 			t.Errorf("the backend got %q, or the metrics are still OpenMetrics", got)
 		}

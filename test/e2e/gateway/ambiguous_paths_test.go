@@ -156,8 +156,8 @@ func (f *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 //
 //	host target[ signed] -> status[ target at the backend]
 //
-// The word "signed" adds a valid login. A bare "200" means that the backend must receive the target unchanged. For example, "login.test
-// /admin -> 200 /login" requests /admin without a login, and the backend must receive /login.
+// The word "signed" adds a valid login. A bare "200" means that the backend must receive the target unchanged. For example, the line
+// "login.test /admin -> 200 /login" requests /admin without a login, and the backend must receive /login.
 //
 // The targets use these escapes: %0a is a line feed, %23 is "#", %25 is "%", %2e is ".", %2f is "/", %3b is ";", %3f is "?", %5c is a
 // backslash, and %61 is "a". So /%2561dmin becomes /admin if it is decoded twice.
@@ -178,8 +178,8 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		}
 		got := f.getOverHTTP1(host, target, header)
 		// The proxy serves a regular expression only after it has validated it, which takes a moment. So repeat the first two requests until they
-		// succeed. The first goes to ready.test, and shows that the Ingresses are served. The second is the caller's first line, which should
-		// also depend on a regular expression.
+		// succeed. The first goes to ready.test, and shows that the Ingresses are served. The second is the caller's first line, so callers
+		// should begin with a route that has a regular expression.
 		if i <= 1 {
 			f.eventually(func() error {
 				got = f.getOverHTTP1(host, target, header)
@@ -272,13 +272,15 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addIngress("same.test", "/admin", withPassword)
 	s.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
 	s.addIngress("server.test", "/admin", withPassword)
-	// An Ingress path with a percent-escape, and the paths to which moved.test rewrites.
+	// This Ingress path is written with a percent-escape.
 	s.addIngress("a.test", "/c%20d", withPassword)
+	// These are the paths to which moved.test rewrites.
 	s.addIngress("moved.test", "/")
 	s.addIngress("moved.test", "/admin", withPassword)
 	// This Ingress gets all other hosts. upstream-vhost replaces malformed Host headers, which the backend would reject.
 	s.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
-	// Further Gateway API cases: a wildcard hostname, an entirely protected host, weighted backends, and gRPC.
+	// Further Gateway API cases: a wildcard hostname, an entirely protected host, weighted backends, and gRPC. The gRPC method Drop has a
+	// missing Service, so its path is closed.
 	s.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
 	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
 	s.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
@@ -291,7 +293,8 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
 
-		// The app-root redirect does not hide that "/" is protected.
+		// The root of root.test and exact-root.test only redirects, but it is still a protected path. So a request that a backend could read as
+		// "/" is rejected.
 		"root.test / -> 302", "root.test /pub/..;/ -> 400", "root.test /;a signed -> 200",
 		"exact-root.test / -> 302", "exact-root.test /pub/..;/ -> 400", "open-root.test /;a -> 200",
 
@@ -306,7 +309,9 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.test /admin%23 -> 400",
 		"a.test /x#/../admin -> 400", "a.test /admin%2500 -> 400", "a.test /admin%00 -> 400", "a.test /admin%0d -> 400",
 		"a.test //x/admin -> 400",
+		// /admin/help is public, but a backend that does not normalize the next two paths sees them below the protected /admin.
 		"a.test /admin//help -> 400", "a.test /admin/%68elp -> 400", "a.test /admin%2Fhelp -> 200",
+		// These could be read as paths that have an allow-list, are closed or are denied. A password does not open any of those.
 		"a.test /Status/. -> 400", "a.test /gone;a -> 400",
 		"a.test /x/..;/metrics -> 400", "a.test /admin/..;/metrics signed -> 400", "a.test /office/..;/Status signed -> 400",
 		// If the target is an absolute URL, its host takes precedence over the Host header.
@@ -338,6 +343,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"same.test /go/admin -> 401", "same.test /go/admin;x -> 400", "same.test /go/;a/admin -> 400", "same.test /go/%2561dmin -> 400",
 		"same.test /go/admin%5cx -> 400", "same.test /go/admin%3fx -> 400", "same.test /go/x;a -> 200 /x;a",
 		"server.test /go/admin -> 401", "server.test /go/admin;x -> 400", "server.test /go/x -> 200 /x",
+		// The gateway decodes /c%20d to "/c d", which matches only the public "/". A backend that does not decode it sees the protected path.
 		"a.test /c%20d -> 400", "a.test /c%20d/x -> 400", "a.test /c%20d;a -> 400", "a.test /c%20e -> 200",
 
 		// The Host header can be ambiguous as well.
@@ -348,6 +354,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.gw /admin/users/7 -> 401", "a.gw /admin/users/7%0a -> 400",
 		"a.gw /projects/app/admin -> 401", "a.gw /projects/team%2Fapp/admin -> 400",
 		"a.gw /key;a -> 400", "a.gw /key%0a -> 400", "a.gw /x/..;/key -> 400", `a.gw /admin\x -> 400`, "a.gw /x%2F..%2Fkey%3Ba -> 400",
+		// A Gateway API route sends the normalized path, so no backend sees the "/admin" here.
 		"a.gw /admin/../x -> 200 /x",
 		"a.gw /old/x/..;/y -> 400", "a.gw /old/%2F;a -> 200 /a/b/;a", "a.gw /queues/%2F -> 200", "mq.gw /queues/%2F/x signed -> 200",
 		"a.wild.gw /admin;a -> 400", "split.gw /admin;a -> 400", "split.gw /a;b -> 200", "grpc.gw /a.B/Drop;a -> 400",

@@ -74,9 +74,11 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		}}
 	}
 	for _, path := range []string{"/plain", "/secured"} {
-		// Both servers must get the normalized path, without "/x/..". Only the authentication server may supply the allowedResponseHeaders,
-		// so the gateway removes the client's Role header. The server's User header is not in that list, and is not copied.
-		// In the header Saw, the server reports that it got the Tenant header, but neither the cookie nor the body.
+		// The authentication server and the backend must both get the normalized path, without "/x/..". The header Saw shows that the
+		// authentication server got the Tenant header, but neither the cookie nor the body.
+		//
+		// Saw and Role are in allowedResponseHeaders, so only the authentication server may supply them, and the client's Role is removed. The
+		// server's User header is not in that list, and is not copied.
 		received := s.expectResponse(requestAs("ann", "/x/.."+path+"?q", "body"), "web").Echo
 		expectHeaders(t, received.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:")
 		if received.URI != path+"?q" || string(received.Body) != "body" {
@@ -96,8 +98,9 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.expectResponse(requestAs("ann", "/both", ""), "500") // the call to "impostor" fails
 	s.expectResponse(requestAs("ann", "/away", ""), "307")
 	s.expectResponse(requestAs("bob", "/away", ""), "302")
-	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one.
-	// The rule for /body has no allowedResponseHeaders to limit the copied headers, so the server's User header reaches the backend.
+	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one. The rule for /body has no
+	// allowedResponseHeaders, so the server's User header is copied too. It reaches the backend, because the filter that removes User comes
+	// first.
 	chunked := s.transport(nil)
 	chunked.DisableKeepAlives = true
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
@@ -288,8 +291,9 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.expectResponse(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500") // this rule's server does not speak the protocol
 }
 
-// The server "chatty" sends 103 Early Hints before its 200. nginx treats the 103 as the final response, and passes on the 200 as its
-// body. That leftover 200 must not be read as the response to a later call, here to the server "strict", which denies the request.
+// The authentication server "chatty" sends 103 Early Hints, and then the implicit 200 of its handler. nginx treats the 103 as the final
+// response, and passes the 200 on to the gateway's Lua code as the body. If that 200 stayed unread, the next call could take it for its own
+// response. Here the next call goes to the server "strict", whose denial must still count.
 func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()

@@ -15,9 +15,11 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. Its methods expectResponse and awaitResponse
-// expect either a status, such as "500", or the name of the backend that must respond. The field Echo of their result is the request as
-// that backend has received it.
+// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. Its method applyGateway creates the Gateway
+// "edge", by default with one HTTP listener. startBackend starts a server behind a Service of the given name.
+//
+// The methods expectResponse and awaitResponse expect either a status, such as "500", or the name of the backend that must respond. The
+// field Echo of their result is the request as that backend has received it.
 
 // echoHandler returns a handler that responds with its name and the whole request as JSON. A request header "Answer-With: Name=value"
 // makes it add that header to the response.
@@ -42,7 +44,7 @@ func ruleWithFilters(prefix string, filters ...string) string {
 func (s *site) serveRules(rules ...string) {
 	s.t.Helper()
 	s.startBackend("web", echoHandler("web"))
-	// The extra rule /ready only shows when the route is served.
+	// The extra rule /ready is a marker. Once it responds, the gateway serves the whole route.
 	ready := ruleWithFilters("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
 	s.apply("filtered", `{kind: HTTPRoute, metadata: {name: filtered}, spec: {parentRefs: [{name: edge}], hostnames: [shop.test], rules: [`+
 		strings.Join(append(rules, ready), ", ")+`]}}`)
@@ -105,7 +107,7 @@ func TestHeaderFilters(t *testing.T) {
 func TestRedirectsAndRewrites(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway("{name: a, port: 80, protocol: HTTP}", "{name: b, port: 8080, protocol: HTTP}")
-	// Both backends call themselves "web". The rule for /h2c below leads to this one.
+	// The rule for /h2c below leads to the Service h2c. Its backend also reports the name "web".
 	s.startBackend("h2c", echoHandler("web"), "appProtocol: kubernetes.io/h2c")
 	redirect := func(fields string) string { return "{type: RequestRedirect, requestRedirect: {" + fields + "}}" }
 	rewrite := func(fields string) string { return "{type: URLRewrite, urlRewrite: {" + fields + "}}" }
@@ -121,8 +123,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web") // waits until the second listener is served too
 
 	// Each key is appended to http://shop.test. Each value is the status, followed by either the redirect's Location or the host and URI
-	// that the backend received. A path keeps the client's encoding, unless it has dot segments, which are resolved first.
-	// The ";" in "..;" is escaped, because some servers read that segment as "..".
+	// that the backend received. The rest of a path keeps the client's encoding, unless the path has dot segments, which are resolved first.
+	// The gateway escapes the ";" in "..;", because some servers would read that segment as "..".
 	for target, want := range map[string]string{
 		"/host/a%2Fb/?q=%26":      "302 http://new.test/host/a%2Fb/?q=%26",
 		":8080/host":              "302 http://new.test:8080/host",
@@ -168,7 +170,8 @@ func TestCORSFilter(t *testing.T) {
 		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false,
 		"https://*.a.test": false, "null": false,
 	} {
-		want := []string{allow + "Origin:", allow + "Methods:"} // for a denied origin, both headers must be absent
+		// want holds the headers of the response to a preflight. For a denied origin, Allow-Origin and Allow-Methods must be absent.
+		want := []string{allow + "Origin:", allow + "Methods:"}
 		if allowed {
 			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"} // Gateway API's default age
 		}
@@ -181,7 +184,8 @@ func TestCORSFilter(t *testing.T) {
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
 		expectHeaders(t, s.expectResponse(r, "204").Header, want...)
 	}
-	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values.
+	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values. For exposeHeaders, those are the names
+	// of the response's headers, here "Total". For a preflight, they are the requested method and headers.
 	r := httpclient.Request{URL: "http://shop.test/all", Header: []string{
 		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
 	}}
@@ -236,7 +240,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 // Adding filters must not change nginx.conf, because that would need a reload. The rendered state must also hide header values.
 func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 	s := newSite(t)
-	s.daemon = newDaemon(t, sharedDaemonSettings) // never started
+	s.daemon = newDaemon(t, sharedDaemonSettings) // a private daemon, which is never started; `headgate render` only reads its files
 	// render runs `headgate render`, which writes the proxy's configuration into a folder, and returns the content of one file.
 	render := func(file string) string {
 		out := t.TempDir()

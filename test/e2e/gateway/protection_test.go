@@ -12,7 +12,8 @@ import (
 )
 
 // This file checks that access control fails closed: a typo, an invalid edit or a conflict must not expose a protected path. A path
-// that fails closed returns 503 or 500, and a path with working authentication returns 401.
+// that fails closed returns 503 or 500, and a path with working authentication returns 401. When an edit makes an object invalid, the
+// gateway normally keeps serving its last good version, so many cases check that this version cannot bypass a new check.
 
 // In these annotations, "$/" stands for "nginx.ingress.kubernetes.io/".
 const (
@@ -108,11 +109,11 @@ func manifestMistakeCases() []protectionCase {
 		edit: []string{ingressYAML("site", 2020, unquotedBoolean, "/"), replace(admin, "pathType", "pathtype")},
 		want: []string{"/ -> web", "/admin -> 401"},
 	}, {
-		// An invalid Ingress without access control is ignored, so its path goes to the other Ingress.
+		// An invalid new Ingress without access control is ignored. So /new goes to the public Ingress, and not to the Service next.
 		name: "unprotected", objects: []string{public, ingressYAML("new", 2021, unquotedBoolean, "/new next")}, want: []string{"/new -> web"},
 	}, {
-		// The next two edits remove the user eve, but are invalid. The first has plain text under "data", which requires base64. The second has a
-		// syntax error. The old Secret must not let her in.
+		// The next two edits remove the user eve from the Secret, but are invalid. The first has plain text under "data", which requires base64.
+		// The second has a syntax error elsewhere in the file. The last good version of the Secret must not let her in.
 		name: "user", objects: []string{users, adminWithOwnUsers},
 		edit:       []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
@@ -153,9 +154,10 @@ func manifestMistakeCases() []protectionCase {
 		edit:       []string{replace(grant, "kind: Service", "kind: Service, nam: next"), crossNamespaceRoute},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
-	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress. For example,
-	// {"kind: Ingress", "kind: Ingres"} misspells the kind. The mistakes are typos, wrong indentation, non-breaking spaces (\u00a0), and
-	// leftovers of editors (":wq"), terminals ("\x1b[0m") and templates. None of them may let the public Ingress serve /admin.
+	// In each of these cases, an edit adds the protected Ingress `admin` with a mistake in its manifest. The public Ingress must not serve
+	// /admin then. A mistake is a list of pairs of an old and a new string. For example, {"kind: Ingress", "kind: Ingres"} misspells the kind.
+	// The mistakes are typos, wrong indentation, non-breaking spaces (\u00a0), and leftovers of editors (":wq"), terminals ("\x1b[0m") and
+	// templates.
 	for i, mistake := range [][]string{
 		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"},
 		{"  annotations:", "annotations:"},
@@ -187,7 +189,8 @@ func manifestMistakeCases() []protectionCase {
 			want: []string{"/admin -> 503", "/ -> web"},
 		})
 	}
-	// These mistakes corrupt an HTTPRoute. Each is tested as an edit of an existing route, and in a new route.
+	// These mistakes corrupt an HTTPRoute that protects /admin. Each is tested twice: in an edit that adds the protection to an existing
+	// route, and in a new route.
 	for i, mistake := range [][]string{
 		{"port: 80}]", `port: "80"}]`}, {"filters", "filter"}, {"externalAuth:", "externalauth:"}, {"hostnames: [HOST]", "hostnames: HOST"},
 		{"protocol: HTTP", "protocol: HTTP, timeout: 1s"}, {"{value: /admin}", "/admin"}, {"  rules:", "  rules: []\n  rules:"},
@@ -216,7 +219,8 @@ func lastGoodVersionCases() []protectionCase {
 		edit:       []string{public, ingressYAML("admin", 2021, authWithRegex, "/admin", "/billing", "/v(1")},
 		wantBefore: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
 	}, {
-		// The invalid edit adds the host b and the alias c. Neither may fall through to the public wildcard.
+		// The invalid edit adds the host b and the alias c. Neither may fall through to the public wildcard: b is closed, and c asks for the
+		// password.
 		name:    "host",
 		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
 		edit: []string{
@@ -225,19 +229,20 @@ func lastGoodVersionCases() []protectionCase {
 		},
 		want: []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {
-		// The invalid edit removes /news from the public paths of a protected site.
+		// The invalid edit removes /news from the public paths of a protected site. The last good version must not keep /news public.
 		name: "exception", objects: []string{lockedSite, ingressYAML("open", 2021, "", "/help", "/news")},
 		edit:       []string{lockedSite, ingressYAML("open", 2021, invalidRewrite, "/help")},
 		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 		problems: []string{"by a rule of its last good version"},
 	}, {
-		// The invalid edit moves a public Ingress away from a.HOST. Without that Ingress, the wildcard would protect a.HOST/admin.
+		// The invalid edit moves a public Ingress away from a.HOST. Had the edit been valid, the wildcard Ingress would protect a.HOST/admin. So
+		// the last good version must not serve that path.
 		name:    "left-host",
 		objects: []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, "", "a.HOST/")},
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		// The next two cases repeat the previous two with HTTPRoutes. The edits are invalid because of a bad regex, and of an unknown field.
+		// The next two cases repeat the previous two with HTTPRoutes. The first edit has an invalid regex, and the second has an unknown field.
 		name:    "route-exception",
 		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
 		edit: []string{
@@ -262,26 +267,29 @@ func lastGoodVersionCases() []protectionCase {
 		// An empty value means no redirect, and is valid.
 		name: "no-redirect", objects: []string{ingressYAML("site", 2020, `$/permanent-redirect: ""`, "/")}, want: []string{"/ -> web"},
 	}, {
-		// The last three cases have access control that cannot work. They lack a CA, have a hostname with a port, and lack the auth-type.
+		// The last three cases have access control that cannot work. This one verifies client certificates without a CA.
 		name: "no-ca", objects: []string{ingressYAML("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
 	}, {
+		// The hostname of the protected route has a port.
 		name:    "route-host",
 		objects: []string{httpRouteYAML("site", 2020, "/"), replace(httpRouteYAML("admin", 2021, "!/admin"), "[HOST]", "['HOST:80']")},
 		want:    []string{"/admin -> 500", "/ -> web"},
 	}, {
+		// auth-secret is set without auth-type.
 		name: "no-type", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/auth-secret: staff", "/")},
 		want: []string{"/ -> 503"}, problems: []string{"auth-type is not set; add it, or remove this one to open the paths"},
 	}}
 }
 
-// conflictCases covers protected rules whose requests go to another, older object.
+// conflictCases covers a protected rule that loses a conflict with an older object, so that the older object would get its requests.
 func conflictCases() []protectionCase {
 	public := ingressYAML("site", 2020, "", "/", "/admin/help")
 	admin := httpRouteYAML("r", 2021, "!/admin", "/admin/news") // protects /admin, except for /admin/news
 	// These annotations make a Service serve the error pages for 401 and 403. Each use appends the name of that Service.
 	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
 	return []protectionCase{{
-		// The older Ingress keeps the host. Only the requests that the route would have protected fail closed.
+		// The older Ingress keeps the host. Only the requests that the route would have protected fail closed. It would not have protected
+		// /admin/news, and the Ingress has a more specific rule for /admin/help.
 		name: "route-loses", objects: []string{public, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
 		want: []string{
 			"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web",
@@ -305,7 +313,8 @@ func conflictCases() []protectionCase {
 		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"},
 		want: []string{"/admin -> web"},
 	}, {
-		// An object in another namespace must not be able to block the path, so the conflict is only reported.
+		// Here the losing route is in another namespace. Closing the path would let any namespace block other teams' paths, so the conflict is
+		// only reported.
 		name: "stranger", objects: []string{public, inOtherNamespace(admin)}, want: []string{"/admin -> web"},
 		problems: []string{
 			`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, ` +
@@ -328,8 +337,8 @@ func conflictCases() []protectionCase {
 		name: "alias", objects: []string{public, ingressYAML("admin", 2021, basicAuth+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
-		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path. Otherwise, a rejected
-		// request would reach that backend after all. If the Service is not used, the client gets the plain 401.
+		// The remaining cases cover error pages. A Service may serve them only if it is not the backend of a protected path, because a rejected
+		// request would otherwise reach that backend after all. Here "next" is such a backend, so the client gets the plain 401.
 		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")},
 		want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {

@@ -52,7 +52,8 @@ func (h *companionHost) requestCompanion(namespace, service string, ports ...uin
 	h.changed <- struct{}{}
 }
 
-// startHost starts the companion controller of an edge host. The hosts elect a leader through a Lease, so the first host leads.
+// startHost starts the companion controller of an edge host. The hosts elect a leader through a Lease, so the first host leads. Any host
+// may change a companion, but the leader gets a head start.
 func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: f.KubeconfigPath})
 	awaitFirstSnapshot(t, source)
@@ -61,7 +62,7 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: rbac.From(defaultConfig).CompanionLease(), Identity: name,
 		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}),
 		HeadStart: time.Millisecond,      // how long a follower waits for the leader before it makes a change itself
-		Linger:    50 * time.Millisecond, // delays the removal of an unneeded port
+		Linger:    50 * time.Millisecond, // the leader removes an unneeded port after two such periods
 	})}
 	h.backends.Store(new([]*reach.Backend))
 	runInBackground(t, func(ctx context.Context) error {
@@ -139,6 +140,8 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	const wantAllowed = false
 	awaitPermission(t, fixture.edgeClient, rbac.Rule{Namespace: fixture.namespace, Resource: "secrets"}, []string{"list"}, wantAllowed)
 	fixture.applyService(t, "web", "app: v1", 8080)
+	// The roles allow the account to write any Service in the namespace. A ValidatingAdmissionPolicy, which bootstrap has also created, limits
+	// that to companions.
 	product.Until(t, "the policy protects other Services from deletion", func() bool {
 		return deniedByPolicy(fixture.edgeClient.CoreV1().Services(fixture.namespace).
 			Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
@@ -157,7 +160,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	}
 	fixture.checkAdmissionPolicy(t, first)
 
-	// The companion has the ports that any of the hosts needs.
+	// The companion has the ports that any of the hosts needs. Port 53 has no targetPort of its own, so its target is 53.
 	follower := fixture.startHost(t, "edge-2")
 	follower.requestCompanion(fixture.namespace, "web", 53)
 	fixture.awaitCompanion(t, "v1 8080 53")
@@ -170,7 +173,8 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	product.Must(t, cluster.Client.CoreV1().Services(fixture.namespace).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
 	fixture.awaitCompanion(t, "v2 8081 53")
 
-	// The follower withdraws its request. The leader removes the unneeded port once it knows that its view of the cluster is current.
+	// The follower withdraws its request. The leader removes an unneeded port only while its view of the cluster is current, which SetUpToDate
+	// declares.
 	follower.requestCompanion(fixture.namespace, "web")
 	leader.SetUpToDate(true)
 	fixture.awaitCompanion(t, "v2 8081")

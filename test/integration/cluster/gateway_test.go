@@ -29,9 +29,12 @@ const (
 // TestGatewayAPI checks how headgate watches Gateway API objects and writes their statuses. Each step needs the objects of the
 // previous steps, so the test stops at the first failed step.
 //
-// g.manifest("Kind/name", spec) returns an object as YAML, in the API version g.version. g.awaitJSONPath waits until a JSONPath template
-// gives the expected text for an object; missing fields print nothing. g.servingState fakes the proxy's report on which listeners it
-// serves, and its zero value means all of them. Once a host has read the cluster, awaitFirstSnapshot returns its current view.
+// The steps use these helpers:
+//   - g.startHost starts an edge host, which watches the cluster and writes statuses until the step ends.
+//   - awaitFirstSnapshot waits until a host has read the cluster, and returns the host's current view of it.
+//   - g.manifest("Kind/name", spec) returns an object as YAML, in the API version g.version.
+//   - g.awaitJSONPath waits until a JSONPath template gives the expected text for an object. Missing fields print nothing.
+//   - g.servingState fakes the proxy's report on which listeners it serves. An empty Response means that it serves all of them.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
 	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1beta1"}
@@ -80,7 +83,8 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.UnreadableKinds)
 	}
 
-	// While BackendTLSPolicies cannot be read, no route may be served.
+	// Grant all roles except that for BackendTLSPolicies. A route might need such a policy, so the snapshot must hide all routes, although the
+	// host can read them.
 	g.grantAllExcept(t, "backendtlspolicies")
 	s := awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
@@ -124,8 +128,8 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
 		parentStatus("a", "example.org/other")), "status")
 	host := g.startHost(t)
-	// headgate must remove its entry for "stale", which is not a parent of the route. The entry for "web" then has the index 1. In it,
-	// headgate must keep the condition Seen and the time of Accepted, and add a condition for the missing backend "absent".
+	// "stale" is not a parent of the route, so headgate must remove that entry. Its entry for "web" then has the index 1. In that entry,
+	// headgate must keep the foreign condition Seen and the time of Accepted, and add a condition for the missing backend "absent".
 	g.awaitJSONPath(t, route,
 		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
@@ -144,7 +148,7 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	// When the route leaves the Gateway "web", headgate removes that entry too.
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: z}]"))
 	g.awaitJSONPath(t, route, parents, "z a")
-	// The GatewayClass got its status in the previous step, so this host must not have logged a write to it.
+	// An earlier host has written the GatewayClass's status. That status is still correct, so this host must not have logged a write to it.
 	if strings.Contains(host.log.String(), "kind=GatewayClass") {
 		t.Error("a status that was right was written again")
 	}
@@ -163,6 +167,7 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	g.awaitJSONPath(t, gateway, "{.status.addresses[*].value} "+programmedReasons, "192.0.2.10 Pending: Pending Pending")
 	// Add a condition of another controller, with the reason Seen. It must survive the following updates.
 	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+otherControllersCondition+"}", "status")
+	// The Gateway counts as Programmed as soon as one of its listeners is served.
 	g.servingState.Store(&programmed.Response{UnservedListeners: []int{1}}) // only the second listener is not served
 	g.awaitJSONPath(t, gateway, programmedReasons, "Programmed: Programmed Pending")
 	g.servingState.Store(&programmed.Response{})

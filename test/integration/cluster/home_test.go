@@ -171,7 +171,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		c.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways")
 	}
 	// Both clusters get the same site, and a Service db of type LoadBalancer. Only blue's db asks for a fixed address. Green's db must inherit
-	// that address when green becomes the home.
+	// that address when green becomes the home. The pods of the Service web respond with "blue" and "green-1".
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
 	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(startNamedPod(t, "blue", "10.244.71.1"))+
@@ -190,6 +190,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	gateway.Settle(t)
 
 	t.Log("neither the command nor a reload may drop the password of /admin")
+	// `headgate clusters home NAME` makes NAME the home. The other way would be to edit headgate.yaml, and to reload it.
 	gateway.expectCommand("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
 	gateway.Configure(onlyGreen)
 	gateway.expectCommand("reload", 1, "run `headgate clusters home NAME` before")
@@ -214,6 +215,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	// Source.StoredAt is set while the daemon serves from its stored copy.
 	gateway.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
 	gateway.expectCommand("status", 1, "stored copy")
+	// `clusters shift green=100` sends all traffic to green's endpoints, while blue remains the home.
 	gateway.expectCommand("clusters shift green=100", 0, "green")
 	green.Apply(t, web.At(startNamedPod(t, "green-2", "10.244.72.2")))
 	gateway.awaitResponse("/cart", "green-2")

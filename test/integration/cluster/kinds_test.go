@@ -23,9 +23,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests run the cluster watcher (source) against a real API server. The watcher publishes the objects as snapshots, and
-// awaitSnapshot waits for a snapshot that passes a check. A feature is a group of optional kinds that are watched together.
-// ConfigMaps and most Secrets are read only by name: Want requests them, and reports whether they have been fetched.
+// These tests run the cluster watcher (source) against a real API server. The watcher publishes the objects as snapshots, and awaitSnapshot
+// waits for a snapshot that passes a check.
+//
+// Some kinds, such as Nodes, are optional: the watcher reads them only for a "feature" that needs them, and keeps working if it cannot.
+// ConfigMaps and most Secrets are read only by name. Want requests them, and reports whether they have been fetched.
 //
 // newConfig(kubeconfig, namespaces, defaultCertificate) returns headgate's default configuration with these settings.
 // runDoctor returns the lines of `headgate doctor` by area, such as "rbac".
@@ -134,6 +136,7 @@ func hasUnreadCauses(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Sna
 			causes[u.Kind] = u.Cause
 		}
 		for _, kind := range snapshot.Kinds() {
+			// A kind that is read by name, such as ConfigMap, never appears in UnreadableKinds.
 			if kind.Optional() && !kind.WatchedByName && causes[kind.Name] != want(kind) {
 				return fmt.Errorf("unread: %v, want %q for %s", s.UnreadableKinds, want(kind), kind.Name)
 			}
@@ -171,6 +174,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 			}
 			return builtIn
 		}))
+		// The watcher reports "listed again" if it has lost a watch and had to list a kind once more.
 		if h := source.Health(); len(h.Forbidden) > 0 || strings.Contains(h.FaultReason, "listed again") {
 			t.Errorf("an optional kind makes the connection look unhealthy: %+v", h)
 		}
@@ -226,8 +230,9 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	}
 }
 
-// The API group projectcalico.org/v3 is served either by CRDs or by Calico's aggregated API server. That server only mirrors the v1 CRDs,
-// so headgate must ignore it. If the cluster has real v3 CRDs, and the roles do not cover them, doctor must warn.
+// Calico serves the API group projectcalico.org/v3 in one of two ways: with CRDs, or with an aggregated API server. That server only
+// mirrors the objects of Calico's v1 CRDs, so headgate must ignore it, and kubewatch.Installed must return false. If the cluster has real
+// v3 CRDs, and headgate's roles do not cover them, doctor must warn.
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -259,8 +264,8 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("an aggregated API server that is down is taken for the CRDs")
 	}
 	cluster.Delete(t, aggregated)
-	// Next, imitate an aggregated server that is up. headgate recognizes the real CRDs by a second resource in the group, IPAMBlocks, which
-	// that server lacks. RequiredSibling names this resource. With the field cleared, Install creates only the CRD for BlockAffinities.
+	// Next, imitate an aggregated server that is up. Such a server has BlockAffinities but no IPAMBlocks, which is how headgate tells it from
+	// the real CRDs. Install normally adds the CRD for IPAMBlocks, which RequiredSibling names, so clear that field.
 	mirror := v3
 	mirror.RequiredSibling = ""
 	cluster.Install(t, mirror)
@@ -268,7 +273,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("a group without IPAMBlocks is taken for the CRDs")
 	}
 
-	// Finally, install the real CRDs. The Node only shows when the watcher has read the cluster.
+	// Finally, install the real CRDs. The Node is a marker: once it is in a snapshot, the watcher has read the cluster.
 	cluster.Install(t, v3)
 	cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}")
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: options.Features})

@@ -110,7 +110,8 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	grantedModeFlags := "--secrets granted --set defaultCertificate=" + certs + "/default"
 	runBootstrap(t, f.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
 	awaitSecrets(grantedSecrets)
-	// Health lists the denied watches of required kinds in Forbidden. A namespace without a grant must appear in the snapshot instead.
+	// Health().Forbidden lists only the denied watches of required kinds. A namespace without a grant is normal in this mode, so it must
+	// appear in the snapshot's SecretGrants instead.
 	if h := source.Health(); len(h.Forbidden) > 0 || !awaitFirstSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
@@ -124,6 +125,7 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	awaitSecrets(grantedSecrets)
 
 	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
+	// The API server does not end an open watch when its permission is revoked. Only the watcher's periodic check can notice the loss.
 	unbind("headgate-read")
 	product.AwaitText(t, "watch ingresses", missingPermissions)
 	f.Delete(t, secretsGrant(shop))
@@ -132,7 +134,8 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	awaitSecrets(grantedSecrets)
 	f.Apply(t, secretsGrant(shop))
 
-	// Switch back to the mode "all". That removes the empty role that replaced the role for Secrets, and restores the deleted bindings.
+	// Switch back to the mode "all". In the mode "granted", the ClusterRoleBinding headgate-secrets refers to the empty role
+	// headgate-no-secrets. bootstrap must remove that role, and also restore the bindings that were deleted above.
 	runBootstrap(t, f.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
 	awaitSnapshot(t, source, allSecrets)
 	product.AwaitText(t, "[]", missingPermissions) // the list is empty again
@@ -152,7 +155,8 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
 	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 
-	// With the default roles, `kubectl apply` would send this patch. It must fail, because the roleRef of a binding is immutable.
+	// In this mode, the ClusterRoleBinding headgate-secrets refers to an empty role. Applying the default roles with kubectl would send this
+	// patch, to point it at the role that reads all Secrets. That must fail, because the roleRef of a binding is immutable.
 	bindToAllSecrets := []byte(`{"roleRef":{"name":"headgate-secrets"}}`)
 	bindings := f.Client.RbacV1().ClusterRoleBindings()
 	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, bindToAllSecrets, metav1.PatchOptions{})
@@ -256,6 +260,7 @@ func (f leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
 	routes.Handle("/apis/admissionregistration.k8s.io/", http.NotFoundHandler())
 	old := httptest.NewTLSServer(routes)
 	defer old.Close()
+	// admin is the administrator's kubeconfig, changed to connect through the proxy.
 	admin := kubeconfigWithServer(t, f.KubeconfigPath, old.URL,
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
 	runBootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")

@@ -206,9 +206,11 @@ func clusterCheckFailures(t *testing.T, c config.Config) []string {
 	return failed
 }
 
-// TestEachRuleIsNeeded shows that the generated roles are minimal. It removes one permission at a time, and expects headgate to report
-// the missing rule. "list" is only removed together with "watch", because this API server streams the initial list through the watch
-// (see rbac.Rules). The variant "cluster" tests the roles for all namespaces, and the variant "namespaces" those for a single namespace.
+// TestEachRuleIsNeeded shows that the generated roles are minimal. It removes one permission at a time, and expects headgate to report the
+// missing rule. The variant "cluster" tests the roles for all namespaces, and the variant "namespaces" those for a single namespace.
+//
+// "list" is only removed together with "watch". This API server can stream the initial list through the watch, so headgate would not notice
+// if only "list" were missing.
 func TestEachRuleIsNeeded(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -239,8 +241,8 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	}
 }
 
-// verbSetsToRemove returns the sets of verbs to remove from a rule, one set per subtest. Only the "cluster" variant removes single
-// verbs. The "namespaces" variant has the same verbs, so one subtest per rule is enough.
+// verbSetsToRemove returns the sets of verbs to remove from a rule, one set per subtest. The "cluster" variant removes each verb
+// separately, except for the pair "list" and "watch". The "namespaces" variant has the same verbs, so one subtest per rule is enough.
 func verbSetsToRemove(rule rbac.Rule, variant string) [][]string {
 	if rule.OnlyName() == "kube-root-ca.crt" {
 		return nil // this rule is needed only when the cluster's CA is rotated
@@ -357,8 +359,8 @@ func awaitMissingRuleReport(
 	}
 	if slices.Contains(removedVerbs, "watch") {
 		source, log := startSource(t, watchConfig)
-		// Want asks the source to read a Secret or a ConfigMap by name, as the daemon does when an Ingress refers to it. A missing permission for
-		// Secrets is reported in the snapshot. For all other kinds, the source logs the rule that it needs.
+		// Secrets and ConfigMaps may be read only on request, so ask for one with Want, as the daemon does when an Ingress refers to it. The
+		// source reports a missing permission for Secrets in the snapshot. For all other kinds, it logs the rule that it needs.
 		if rule.Kind == "Secret" {
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
 			product.Until(t, "the namespace is reported as forbidden", func() bool {
@@ -387,7 +389,8 @@ func awaitMissingRuleReport(
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
-	// An EdgePolicy gets its status only from a host that also builds the routing model, so use the host of the Gateway API tests.
+	// An EdgePolicy's status depends on the routing model, which the edge host of this file does not build. So use gatewayFixture, whose host
+	// does.
 	if rule.Kind == snapshot.KindEdgePolicy {
 		policy := edgePolicy(shop, "p", "maintenance: {}")
 		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
@@ -415,7 +418,8 @@ func awaitMissingRuleReport(
 		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano) // differs from the Events of earlier subtests
 		leader.setProblems(problemOf(object, problem.BackendNotFound, message))
-		// Creating an Event needs nothing more. To make the writer patch an Event, clear the problem, and then report it again.
+		// If "create" is missing, the writer fails now. If "patch" is missing, it fails only when it updates an existing Event. To cause that,
+		// clear the problem, and then report it again.
 		if !slices.Contains(removedVerbs, "create") {
 			awaitEventSuffix(t, cluster, shop, object.UID, message)
 			leader.setProblems() // clears the problem

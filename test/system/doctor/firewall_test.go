@@ -22,15 +22,15 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The lab's networks are 192.0.2.0/24 and its IPv6 counterpart. viplab.Address4(n) and Address6(n) return the address with the number n.
-// These addresses appear in the expectations:
+// The lab's networks are 192.0.2.0/24 and its IPv6 counterpart. viplab.Address4(n) and Address6(n) return the nth address, so Address4(120)
+// is 192.0.2.120. These addresses appear in the expectations:
 //   - 192.0.2.1 and 192.0.2.2 are the edge hosts a and b, which talk to each other on the ports 7946 to 7948.
 //   - 192.0.2.100 and 2001:db8::100 are the virtual IP address "web", on which nginx serves port 80.
 //   - 192.0.2.120 and 2001:db8::78 (120 in hexadecimal) are the addresses of the TCP Services.
 //   - 192.0.2.50 is the pod, and 192.0.2.200 is the client.
 //
-// viplab.Service takes the protocol, the address, the port, and the numbers of the pods. The hosts run no real daemon. Instead, the test
-// calls h.Daemon(t).Set to tell a host's VIP process which services to forward.
+// viplab.Service takes the protocol, the address, the port, and the n of each pod's address. The hosts run no real daemon. Instead, the
+// test calls h.Daemon(t).Set to tell a host's VIP process which services to forward.
 
 // firewall is a real firewall implementation that a test can turn on.
 type firewall struct {
@@ -60,7 +60,9 @@ func firewalls() []firewall {
 }
 
 // TestFirewalls checks that `headgate doctor` detects a firewall that blocks headgate, and that the commands it prints fix the problem.
-// doctor finds blocked ports by asking the other edge host to connect to them.
+// doctor finds blocked ports by asking the other edge host to connect to them. So the report on host a has lines such as "b has connected
+// to a". A port that could not be tested in this way is reported as "not tried".
+//
 // By default, each scenario uses one firewall. `make test-matrix` runs every combination.
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
@@ -253,8 +255,9 @@ func testFirewallOnOwner(t *testing.T, s *site) {
 	}
 }
 
-// testFirewallOnBothHosts cuts the hosts off from each other, and restarts b. Host b then sees that another machine uses all its
-// addresses. That machine is host a, the only host that serves, so b must not advise removing the addresses from it.
+// testFirewallOnBothHosts cuts the hosts off from each other, and restarts b. Host b then knows of no owner, but sees that another machine
+// uses all its addresses. That looks like an address conflict, for which doctor normally advises removing the addresses from the other
+// machine. Here that machine is host a, the only host that serves, so b must not give that advice.
 func testFirewallOnBothHosts(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	s.enable(a, t)
@@ -284,7 +287,7 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	// Otherwise a failover would turn them into an outage.
 	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
 	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948",
-		"fail …which a serves")
+		"fail …which a serves") // a's public ports are still closed too
 	b.applyFixes(t, lines, listener)
 	b.applyFixes(t, lines, forwarding)
 	a.StopVIP(t) // causes a failover to b
@@ -294,13 +297,15 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 // testFirewallOnSingleHost has no second host that could test the ports. headgate must detect the firewall from dropped client packets.
 func testFirewallOnSingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
+	// Without a firewall, doctor says that it has no second host to ask, and that no forward chain stands in the way.
 	assertNoVerdict(t, a.awaitDoctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
 	s.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.requireAllBlocked(t)
 		stats, err := a.Daemon(t).FetchStats(t.Context())
 		status := a.Status(t).Services
-		// s.name is the firewall's name. Only doctor can read the rules of iptables-legacy, so the status just counts the drops.
+		// s.name is the firewall's name. The VIP process cannot read the rules of iptables-legacy, so in that case its status only counts the
+		// dropped packets (Blocked). With other firewalls, it also lists both Services as Unserved.
 		if s.name == "iptables-legacy" {
 			return status.Blocked > 0
 		}
@@ -314,7 +319,8 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	}
 	a.awaitDoctor(t, "ok no forward chain")
 
-	// A rule that bans one client, here the test's client, must not appear as a problem in the status, even if no other client connects.
+	// An administrator may ban a single client on purpose, here the test's client. The status must not report that as a problem, even though
+	// every packet that arrives is dropped. doctor only warns.
 	outsideChroot := &firewalledHost{Host: a.Host}
 	outsideChroot.sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
 		"add rule inet ban c ip saddr 192.0.2.200 drop'")
@@ -361,15 +367,16 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
-	// Drop untracked outgoing packets. With direct server return, the edge host sends such packets, so doctor must now suggest the firewall as
-	// a possible cause of the refused connection.
+	// Drop outgoing packets that bypass connection tracking. The host sends such packets for a port with direct server return, so doctor must
+	// name this chain as a possible cause of the refused connection.
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+
 		"accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
 	a.sh(t, "nft delete table inet own")
 
-	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
+	// "drain" moves the addresses from a to b. After such a planned move, the former owner keeps them on its loopback interface for a while.
+	// That is no fault, but it means that a cannot test b's VIP, because the connection would never leave a.
 	s.Serve(t, s.services...) // both hosts go back to the two original services
 	a.SendCommand(t, "drain", vipclient.Order{})
 	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))

@@ -25,12 +25,15 @@ const (
 // configureProvider changes the settings of the identity provider: "seconds" is the lifetime of tokens, and "disabled" names a blocked
 // user. It also returns the provider's counters, so calling it with "{}" only reads them.
 //
-// The protected sites are wikiURL, which uses HTTPS, and shopURL. Their backend echoes the user and the cookies that it has received. The
-// policy of most paths admits only the group "staff". The user "staff" is in that group, and the user "guest" is not.
+// The protected sites are wikiURL, which uses HTTPS, and shopURL. Their backend echoes the header X-User and the cookies that it has
+// received, and parseEcho decodes that response. The policy of most paths admits only the group "staff". The user "staff" is in that group,
+// and the user "guest" is not.
 //
-// A browser keeps cookies, and sends its requests to one edge host. Its method get takes a URL, the expected status, and extra headers. A
-// request with "Accept: */*" imitates a script: without a session, it gets 401 instead of a redirect to the provider. The method authorize
-// logs a user in at the provider, and returns the callback URL without opening it. The method login also opens that URL.
+// A browser keeps cookies, and sends its requests to one edge host. It has these methods:
+//   - get takes a URL, the expected status, and extra headers. A request with "Accept: */*" imitates a script: without a session, it
+//     gets 401 instead of a redirect to the provider.
+//   - authorize logs a user in at the provider, and returns the callback URL without opening it.
+//   - login also opens the callback URL, and returns the response, which sets the session cookie.
 func TestLogin(t *testing.T) {
 	l := newLab(t)
 	for _, c := range []struct {
@@ -100,8 +103,9 @@ func (l *lab) testSessionCookie(t *testing.T) {
 		b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
 	}
 
-	// A cookie is valid only for its own hostname and policy. a.teams.example.com has the same policy as /admin, but must reject the cookie of
-	// /admin. /groups has another policy with the same Secret, and /admin must reject the cookie value of /groups.
+	// A cookie is valid only for its own hostname and policy. The loop below first sends the cookie of /admin to /admin. It then tries:
+	//   - another hostname with the same policy: the cookie of /admin at a.teams.example.com;
+	//   - another policy with the same hostname and Secret: the cookie value of /groups at /admin.
 	cookie = sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/admin", "staff"))
 	groupsCookie := sessionCookie(l.newBrowser(firstHostIP).login(t, shopURL+"/groups", "guest"))
 	for range 4 {
@@ -125,7 +129,8 @@ func (l *lab) testCallbacks(t *testing.T) {
 		}
 	}
 
-	// PKCE must reject an authorization code from one login together with the state of another login.
+	// An authorization code from another browser's login must be useless, even with a valid state of this browser. The provider rejects the
+	// code because of PKCE, and the error page names the reason and the callback URL.
 	b = l.newBrowser(firstHostIP)
 	stolen, err := url.Parse(l.newBrowser(firstHostIP).authorize(t, wikiURL+"/app", "staff"))
 	product.Must(t, err)
@@ -212,6 +217,7 @@ func (l *lab) testCopiedCookieIsInvalidAfterLogout(t *testing.T) {
 	l.configureProvider(t, `{"seconds": 1}`)
 	b := l.newBrowser(firstHostIP)
 	cookie := sessionCookie(b.login(t, wikiURL+"/app", "staff"))
+	// Another site must not be able to log the user out. After a real logout, both hosts must reject a copy of the cookie.
 	assertContains(t, b.get(t, wikiURL+logoutPath, http.StatusForbidden, "Sec-Fetch-Site: cross-site").Body, "still logged in")
 	assertContains(t, redirectTarget(t, b.get(t, wikiURL+logoutPath, http.StatusSeeOther)).RawQuery, "id_token_hint=")
 	for _, host := range []string{firstHostIP, secondHostIP} {
@@ -234,7 +240,8 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 			l.newBrowser(firstHostIP).get(t, wikiURL+"/app", http.StatusOK, beforeRefresh...)
 			return l.configureProvider(t, "{}").Refreshes > before.Refreshes
 		})
-		// Log a second session in and out on the first host, and wait until the second host rejects its cookie.
+		// The refresh cannot be observed on the second host without triggering one there. So use a logout as a marker: log a second session in
+		// and out on the first host, and wait until the second host rejects its cookie.
 		b := l.newBrowser(firstHostIP)
 		loggedOut := headersWith(sessionCookie(b.login(t, wikiURL+"/app", "staff")))
 		b.get(t, wikiURL+logoutPath, http.StatusSeeOther)
@@ -253,6 +260,7 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond) // limits the request rate while waiting for the refresh
 		}
+		// Reuses counts how often the provider has seen a refresh token for the second time.
 		if after := l.configureProvider(t, "{}"); err == nil && after.Reuses != before.Reuses {
 			err = errors.New("the second host has used the refresh token again")
 		}
@@ -314,8 +322,8 @@ func (l *lab) testBehindLoadBalancer(t *testing.T) {
 	b := l.newBrowser(secondHostIP)
 	cookieHeader := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
 	redirectToProvider := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
-	// The callback URL starts with https, but the load balancer would forward it over HTTP. The cookies are passed by hand, because
-	// the browser does not send a Secure cookie over HTTP.
+	// The callback URL starts with https, but the load balancer would forward it over HTTP. The browser does not send a Secure cookie over
+	// HTTP, so the test passes the cookies by hand: first the one from the redirect to the provider, and later the session cookie.
 	callbackOverHTTP := strings.Replace(b.logInAtProvider(t, redirectToProvider, "staff"), secureShopURL, shopURL, 1)
 	callbackResponse := b.get(t, callbackOverHTTP, http.StatusSeeOther, overTLS, cookieHeader(redirectToProvider.Cookies()[0]))
 	if to := callbackResponse.Header.Get("Location"); to != secureShopURL+"/admin" || !sessionCookie(callbackResponse).Secure {

@@ -20,8 +20,11 @@ import (
 
 // npmLab is a gateway on loopback whose OpenID Connect login uses the npm package oidc-provider (web/tests/oidc-provider.mjs).
 //
-// That provider follows the specification strictly: it ignores the scope offline_access unless the request has prompt=consent. So the site
-// plain.test gets no refresh token, while consent.test gets one. consent.test also uses signed userinfo and client_secret_post.
+// That provider follows the specification strictly: it ignores the scope offline_access unless the request has prompt=consent. The gateway
+// serves two sites. Only consent.test sends that parameter, so it gets a refresh token, while plain.test gets none. consent.test also uses
+// signed userinfo and client_secret_post.
+//
+// The provider says that its tokens expire after one second, so headgate soon has to check each session with the provider again.
 //
 // The provider marks every email address as unverified. Only the policy of consent.test has trustEmail, and passes such an address on.
 type npmLab struct {
@@ -73,6 +76,7 @@ func newNPMLab(t *testing.T) *npmLab {
 		site("plain", ""),
 		site("consent", `parameters: {prompt: consent}, trustEmail: true, afterLogout: "http://consent.test/bye"`))
 	l.gateway.Start()
+	// Wait until both sites redirect to the provider's login.
 	for _, page := range []string{"http://plain.test/", "http://consent.test/"} {
 		product.Eventually(t, func() error { return l.newBrowser().checkStatus(page, http.StatusSeeOther) })
 	}
@@ -154,8 +158,8 @@ func (l *npmLab) deleteUser(t *testing.T, user string) {
 	product.Must(t, err)
 }
 
-// awaitRecheck waits until headgate rechecks a session that has no refresh token, by redirecting the browser to the provider with
-// prompt=none. It follows the redirects, and returns the final response.
+// awaitRecheck requests a page until headgate starts a "recheck", follows the redirects, and returns the final response. A recheck is how
+// headgate verifies a session that has no refresh token: it redirects the browser to the provider with prompt=none.
 func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.Response {
 	t.Helper()
 	var got httpclient.Response
@@ -206,7 +210,8 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		b.get(t, page, http.StatusUnauthorized, fromScript)
 	})
 
-	// The provider never redirects a deleted user back to the gateway. lua/spec/login tests that the user's scripts get 401 a minute later.
+	// The provider never redirects a deleted user back to the gateway, so the recheck never completes. Requests from scripts are not
+	// redirected, and get 401 only a minute later. That part is tested in lua/spec/login.
 	t.Run("a deleted user gets no page after a recheck", func(t *testing.T) {
 		t.Parallel()
 		b, page := l.newBrowser(), "http://plain.test/"

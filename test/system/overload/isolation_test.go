@@ -14,9 +14,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests overload nginx from the address floodIP, and check that an unrelated client, the neighbour, is still served. Each nginx
-// worker has 512 connections (workerConnections). The gateway serves two applications: flood.Healthy, and flood.Hung, whose backend never
-// responds.
+// These tests overload nginx from the address floodIP, and check that an unrelated client, the neighbour, is still served.
+//
+// startEdge(t, workers, settings) starts a gateway whose nginx workers have 512 connections each (workerConnections). The gateway serves
+// two applications: flood.Healthy, and flood.Hung, whose backend never responds.
 
 // Requests to a backend that never responds would use up all of nginx's connections. The proxy must shed the excess requests and
 // report the Service, while the neighbour notices nothing.
@@ -35,8 +36,8 @@ func TestHungService(t *testing.T) {
 		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, tc.workers, "") // no further settings
-			// expectUndisturbed opens 5 WebSockets right here, and returns the check that is deferred. The check requires that the WebSockets still
-			// work, that a new route takes effect, and that nginx was not reloaded.
+			// Note the final (): expectUndisturbed runs now, and opens 5 WebSockets. Only the check that it returns is deferred. That check requires
+			// that the WebSockets still work, that a new route takes effect, and that nginx was not reloaded.
 			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
 			// Some of these requests must be shed with 503, and all others must wait at the backend.
 			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
@@ -107,14 +108,16 @@ func TestSlowClients(t *testing.T) {
 			floodInBatches(t, neighbour, 2*workerConnections, func(count int) { flooder.Stall(t.Context(), slow, tc.sent, count) })
 			product.Until(t, "the excess connections are closed", func() bool { return flooder.Failed.Load() >= workerConnections })
 			finishOlderRequest("\r\n") // ends the headers, and expects status 200
-			if tc.sent != "" {         // nginx closes silent clients by itself
+			// The metric counts only the connections that headgate has closed. nginx closes those of silent clients by itself.
+			if tc.sent != "" {
 				product.AwaitText(t, "\nheadgate_proxy_overload_closed_total ", gateway.metrics)
 			}
 		})
 	}
 }
 
-// A slow client that reconnects whenever it is closed must not keep the worker busy with TLS handshakes.
+// A slow client that reconnects whenever it is closed must not keep the worker busy with TLS handshakes. Once the worker is full, the proxy
+// must close the client's new connections before their handshake, so Dial fails.
 func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")
@@ -138,8 +141,8 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
 }
 
-// nginx can hand one worker 16 new connections in a row. Even a small worker that is full of slow clients must keep those connections
-// open until their first bytes arrive.
+// nginx can hand one worker 16 new connections in a row. Until their first bytes arrive, these look like the connections of slow clients.
+// Even a small worker that is already full of slow clients must keep all 16 open.
 func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	t.Parallel()
 	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
@@ -231,7 +234,8 @@ func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 	flooder.Request(t.Context(), client, "burst", burst)
 	flooder.Wait()
 
-	// Try to open more WebSockets than fit. They can fill 75 % of the worker only if it closes idle connections, which take a third.
+	// The idle connections take a third of the worker's connections. So the WebSockets can fill 75 % only if the worker closes idle ones. Try
+	// to open more WebSockets than fit.
 	open, err := client.OpenWebSockets(t.Context(), workerConnections)
 	defer open.CheckAndClose()
 	// Each WebSocket takes two connections: one to the client and one to the backend.

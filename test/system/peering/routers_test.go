@@ -22,12 +22,13 @@ import (
 //
 // They use these helpers from peering_test.go:
 //   - attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are
-//     the addresses on that subnet. The callback edits both sides of the BGP session: h.peer is the host's side, and neighbor
-//     is the router's side.
+//     the addresses on that subnet. The callback edits both sides of the BGP session. h.peer is the host's configuration of the
+//     router, and neighbor is the router's configuration of the host. So h.peer.Address is an address of the router.
 //   - h.start runs the speaker and announces the given addresses, such as vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1).
 //   - h.awaitNextHops(t, address, hops...) waits until the router has exactly these next hops for the address. Without hops,
 //     it waits until the route is gone.
-//   - h.plan returns the speaker's configuration, and h.session returns the status of its first session.
+//   - h.plan builds the speaker's configuration from h.peer and h.advertisement, and Configure applies such a plan.
+//   - h.session returns the status of the speaker's first session.
 
 // Two hosts announce the same IPv4 and IPv6 addresses, one over an IPv4 session and one over an IPv6 session, both with a password.
 // The router's next hops must be correct after rapid announcements and withdrawals, a restart of a host, and a restart of the router.
@@ -64,8 +65,8 @@ func TestFlapsAndRestarts(t *testing.T) {
 		}
 		a.awaitNextHops(t, vip4, b.Host4)
 		a.awaitNextHops(t, vip6, b.Host6)
-		// Reachability says whether an address would be routed to this host if it were announced. So the withdrawn vip6 is still reachable, while
-		// the host's own address is not, because it lies outside the advertised ranges.
+		// Reachability tells whether the speaker could announce an address, whether or not it does so now. vip6 is withdrawn, but could be
+		// announced again. The host's own address could not, because it is outside the ranges in h.advertisement.
 		if a.Reachability(vip6) == bgp.Unreachable || a.Reachability(a.Host4) != bgp.Unreachable {
 			t.Error("Reachability must report exactly the addresses in the advertised ranges as reachable")
 		}
@@ -102,7 +103,7 @@ func watchRouteDeletions(t *testing.T, router *viplab.Router) func() []netip.Add
 		if err := router.Namespace.Netlink().RouteAdd(marker); err != nil {
 			t.Fatal(err)
 		}
-		// The call of end stops the subscription. That closes the channel updates, which ends the loop.
+		// Reading the marker ends the subscription. The subscription then closes the channel `updates`, which ends the loop.
 		end := sync.OnceFunc(func() { close(done) })
 		for u := range updates {
 			if u.Dst.IP.Equal(marker.Dst.IP) {
@@ -146,7 +147,8 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal.awaitRouteDetails(t, "198.51.100.0/24", append(commonAttributes, preference)...)
 		internal.stop()
 
-		// Changing the attributes or the peer's list of hosts, or adding a second peer, must not reset the session.
+		// None of these three changes may reset the session: a new community, a new list of the edge hosts that use this peer (Hosts), and a
+		// second peer.
 		drops := external.session().Drops // how often the session was lost
 		external.advertisement.Communities = []bgpconfig.Community{"64512:200"}
 		external.peer.Hosts = []string{external.Host4.String(), "edge9"}
@@ -161,6 +163,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 
 		// Announce 1,000 addresses, and then only two again.
 		var many []netip.Addr
+		// 500 addresses are IPv4, and 500 are IPv6.
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
 			many = append(many, a, b)
 		}
@@ -178,7 +181,8 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 	})
 }
 
-// Each case misconfigures one session. The status must name the right fault and give a hint, but never show the password ("hidden").
+// Each case misconfigures the session of one host. The status must name the right fault and give a hint. It must never show the host's
+// password, which is the word "hidden" in every case that has one.
 func TestSessionFaultsAreDiagnosed(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, _ viplab.Software) {
 		wrongPasswordFile, worldReadableFile := passwordFile(t, "hidden"), passwordFile(t, "hidden")
@@ -211,9 +215,11 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 				h.peer.Address = netip.AddrPortFrom(h.Router4, 1179)
 				h.peer.Password = "hidden"
 			}},
+			// The router expects the host at another address.
 			{fault: bgpconfig.Rejected, wantHint: "as a neighbor", change: func(_ *host, neighbor *viplab.Neighbor) {
 				neighbor.Address = neighbor.Address.Next()
 			}},
+			// No machine has the address that the host connects to.
 			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
 			{fault: bgpconfig.Unreachable, wantHint: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
 				// Peer with the router's address on the first host's subnet, which this host reaches only through its default route.
@@ -246,7 +252,7 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			kernelLacksAO := s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
 			return s.Fault == bgpconfig.WrongPassword || kernelLacksAO
 		})
-		// A corrected password file must take effect without a restart.
+		// The first case has the wrong password in its file. Correcting the file must take effect without a restart.
 		writePassword(t, wrongPasswordFile, "sesame")
 		cases[0].host.awaitNextHops(t, vip4, cases[0].host.Host4)
 	})
@@ -268,7 +274,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 			neighbor.Multihop = near.Router4
 			neighbor.BFD = true
 		})
-		// Another routing daemon on the host already listens on the BGP and BFD ports. The speaker must work anyway.
+		// A second routing daemon runs on the near host, and already listens on the BGP and BFD ports. The speaker must work anyway.
 		local := viplab.NewRouterIn(t, software, near.namespace)
 		local.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
 		local.Start(t)
@@ -311,8 +317,8 @@ func TestGracefulRestart(t *testing.T) {
 		if routes := router.Routes(t); len(routes) != 2 {
 			t.Errorf("routes during the restart: %v\n%s", routes, router.Tail())
 		}
-		h.start(t, vip4) // the new speaker announces only vip4
-		h.awaitNextHops(t, vip6)
+		h.start(t, vip4)         // the new speaker announces only vip4
+		h.awaitNextHops(t, vip6) // the route to vip6 must go
 		h.awaitNextHops(t, vip4, h.Host4)
 		h.stop() // an ordinary stop, which withdraws the route
 		h.awaitNextHops(t, vip4)
@@ -356,8 +362,8 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		firewall("add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in udp dport 3784 drop")
 		h.waitUntil(t, "the only session is back, and has the route", func() bool {
 			s := h.session()
-			// The BFD failure drops the session once. It then comes back, and announces the one route again. Doubtful means that only sessions with
-			// failed BFD carry the route.
+			// The BFD failure drops the session once (Drops). The session then comes back without BFD, and announces its one route again. Doubtful
+			// means that only sessions with failed BFD carry the route.
 			announcedAgain := s.Drops > 0 && s.Announced == 1
 			return announcedAgain && h.Reachability(vip4) == bgp.Doubtful && strings.Contains(s.Problem(), "BFD has failed")
 		})

@@ -50,8 +50,9 @@ type options struct {
 	hostSource     bool // whether the pod sees a host's own address instead of the VIP
 }
 
-// lab is a router that spreads a client's flows over several edge hosts with ECMP. All hosts have the same VIPs.
-// A host that gets a packet of another host's flow passes it on through a ring of tunnels.
+// lab is a router that spreads a client's flows over several edge hosts with ECMP. All hosts have the same VIPs. When the router's next
+// hops change (a "rehash"), the packets of a flow can arrive at a host that does not have its connection. The hosts therefore form a ring
+// of tunnels, in which each host passes such packets on to the next.
 type lab struct {
 	*testing.T
 	options
@@ -61,8 +62,8 @@ type lab struct {
 	rotation       int // how far routeTo rotates the list of next hops
 }
 
-// host is an edge host. Its process is this test binary, started with the hostConfig in an environment variable. The process reads JSON
-// commands from its stdin, and responds to each with its status.
+// host is an edge host. Its process manages the ring, as the VIP process does in production. That process is this test binary, started with
+// the hostConfig in an environment variable. It reads JSON commands from its stdin, and responds to each with its status.
 type host struct {
 	*netns.Namespace
 	hostConfig // Own is the host's address for the tunnel, and Shared are the VIPs
@@ -243,8 +244,10 @@ func (l *lab) sendCommand(h *host, command hostCommand) (status hostStatus) {
 	return status
 }
 
-// updateMembership tells each running host which other hosts are alive, as heartbeats do in production.
-// It then waits until each host's ring has ringSize hosts, and its connection tracking entries are replicated.
+// updateMembership tells each running host which other processes are alive, as heartbeats do in production. It then waits until each
+// running host has a ring of ringSize hosts, and has copied its connection tracking entries to the other running hosts.
+//
+// ringSize can exceed the number of running hosts, because a host whose process has stopped still passes packets on in its kernel.
 func (l *lab) updateMembership(ringSize int) {
 	l.Helper()
 	for _, h := range l.running() {
@@ -287,7 +290,7 @@ func (l *lab) routeTo(hosts ...*host) {
 		}
 		script = append(script, line)
 	}
-	// Warn the hosts that flows are about to move, and wait until they are prepared.
+	// Tell the hosts that the router is about to rehash (Unsettle), and wait until they have adjusted their rules (Prepared).
 	for _, h := range l.running() {
 		l.sendCommand(h, hostCommand{Unsettle: true})
 	}

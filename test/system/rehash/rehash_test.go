@@ -21,14 +21,15 @@ import (
 	"headgate/vip/drain"
 )
 
-// In these tests, each call of routeTo makes an ECMP router rehash, so that flows arrive at other edge hosts. Flows to proxyPort end
-// at a process on one host, so their packets must reach that host through a ring of tunnels. Flows to servicePort are forwarded to a
-// pod, which any host can do once it has a copy of the connection tracking entry.
+// An ECMP router spreads flows over several edge hosts by a hash. When its next hops change, it "rehashes", and the packets of open flows
+// arrive at other hosts. These tests check that two kinds of flows survive that:
+//   - A flow to proxyPort ends at a socket on one host. The other hosts must pass its packets to that host, through a ring of tunnels.
+//   - A flow to servicePort is forwarded to a pod. Any host can do that, once it has a copy of the connection tracking entry.
 //
 // The arguments of openFlows and dial are the protocol, the port, the number of flows per IP family, and the first client port (0: any).
 //
 // The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod. Its other helpers are:
-//   - routeTo(hosts...) makes the router send the virtual IP addresses (VIPs) to these hosts only.
+//   - routeTo(hosts...) makes the router rehash, and send the virtual IP addresses (VIPs) to these hosts only.
 //   - verifyFlows checks that each flow still works.
 //   - host.kill() ends only the process that manages the ring. The host's kernel keeps forwarding.
 //   - updateMembership(n) tells the hosts which processes are alive, and waits until each running host has a ring of n hosts.
@@ -172,7 +173,8 @@ func TestSteadyState(t *testing.T) {
 		t.Error("the router has moved no connection")
 	}
 
-	// The client and then the pod close each connection. Only the host that allocated its NAT source port may keep an entry in TIME_WAIT.
+	// The client and then the pod close each connection. The hosts must then delete their copies of the connection tracking entry. Only the
+	// host that allocated the connection's NAT source port keeps its entry, in TIME_WAIT.
 	for _, f := range services {
 		l.must(f.Conn.(*net.TCPConn).CloseWrite())
 		if _, err := f.read(1); !errors.Is(err, io.EOF) {
@@ -226,14 +228,16 @@ func TestReusedPorts(t *testing.T) {
 	}
 }
 
-// After a rehash, a host's rules cannot distinguish an unfinished handshake from a socket in TIME_WAIT, so it sends such packets
-// around the ring. Other hosts that have the same client ports in TIME_WAIT must pass them on, or the handshake would never finish.
+// After a rehash, a host's rules cannot tell a socket with an unfinished handshake from an old socket in TIME_WAIT. So the host sends the
+// packets of its own handshakes around the ring. The other hosts must pass those packets on, even if they have the same client port in
+// TIME_WAIT. Otherwise, the handshake would never finish.
 func TestHandshakesDuringARehash(t *testing.T) {
 	t.Parallel()
 	const port = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
 	l.start(l.edges...)
-	for i, h := range l.edges[:2] { // two ports end up in TIME_WAIT on the first host, two on both hosts, and two on the second
+	// The first host gets the client ports 20000 to 20003 in TIME_WAIT, and the second host gets 20002 to 20005.
+	for i, h := range l.edges[:2] {
 		l.routeTo(h)
 		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port+2*i))
 	}
@@ -241,6 +245,7 @@ func TestHandshakesDuringARehash(t *testing.T) {
 	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
 	l.shell(l.client, fmt.Sprintf(
 		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
+	// Connect from all six client ports.
 	flows := l.dial("tcp", proxyPort, 3, port)
 	l.routeTo(l.edges[2]) // the next hop stays the same, but the hosts are told to expect a rehash
 	l.shell(l.client, "nft delete table inet slow")
@@ -267,7 +272,8 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	l.start(l.edges...)
 	l.routeTo(l.edges...)
 	target, member := l.edges[0], l.edges[1]
-	// Give the target a second address. 10.0.0.77 is on the link, so the member reaches it with its own source address.
+	// Give the target a second address, which is not its address for the tunnel. 10.0.0.77 is in the hosts' subnet, so the member's packets to
+	// it have the member's usual source address.
 	secondVIP := addressesOf(0, 77)[0]
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
 	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
@@ -348,8 +354,8 @@ func TestFirewallReloads(t *testing.T) {
 	}
 }
 
-// If the rules are flushed while a host's process is stopped, nothing restores them. The tunnel must then fail closed.
-// It must drop even the other host's probes, so that host's ring shrinks to one.
+// If a host's nftables rules are flushed while its process is stopped, nothing restores them. Its tunnel must then fail closed, and drop
+// every packet. That includes the probes of the other host, whose ring therefore shrinks from two hosts to one.
 func TestAFlushClosesTheTunnel(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
@@ -361,8 +367,8 @@ func TestAFlushClosesTheTunnel(t *testing.T) {
 	l.start(l.edges[0]) // waits until the ring has two hosts again
 }
 
-// The tunnel needs IP fragments for a client's full-size packets. If the network drops fragments, small packets still pass, so the hosts
-// must detect and report the loss of the large ones.
+// A client's full-size packet does not fit into one tunnel packet, so the tunnel needs IP fragments. If the network drops fragments, small
+// packets still pass and the ring looks healthy. The receiving host must detect the loss, and list the sender in FullSizeLost.
 func TestDroppedFragmentsAreReported(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})

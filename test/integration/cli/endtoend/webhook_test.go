@@ -174,7 +174,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
-	// `webhook install` keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
+	// With failurePolicy Fail, an unreachable webhook would block every change. So `webhook install` registers it with Ignore until the API
+	// server can reach it, even if Fail was requested.
 	sharedAddress := newFakeVIP(t, "") // no host has the address yet
 	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
 	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
@@ -184,8 +185,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
-	// expectAdmission submits a manifest as a server-side dry run. A dry run can be retried until the host has seen the objects that were
-	// created earlier.
+	// expectAdmission submits a manifest as a server-side dry run, until the output matches. It must retry, because the host may not yet have
+	// seen the objects that the test has just created. A dry run stores nothing, so it can be repeated.
 	expectAdmission := func(manifest, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -199,6 +200,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	expectAdmission(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
 	expectAdmission(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"),
 		acceptedWithoutWarning)
+	// The range in this regular expression is invalid.
 	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix",
 		`"/[z-a]", pathType: ImplementationSpecific`, 1)
 	expectAdmission(regex, `denied the request: InvalidRegex: `)
@@ -212,6 +214,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
 			"spec: {gatewayClassName: edge, listeners: [{name: web, protocol: HTTP, hostname: '*.shop.test', port: " + port + "}]}}"
 	}
+	// A Gateway must not take the webhook's own port.
 	expectAdmission(gatewayOnPort(port(webhookAddresses[0])), `denied the request: PortConflict: .*webhook\.listen`)
 	expect(apply("---\n"+gatewayOnPort(httpPort)), `created\n$`)
 	expectAdmission("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
@@ -246,8 +249,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		return matches(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
-	// The API server trusts the second host too, both before and after `webhook rotate`. It also trusts the first host after that host's
-	// restart.
+	// `webhook rotate` replaces the webhook's secrets. The API server must trust the second host both before and after that, and the first
+	// host after a restart.
 	const webhookWorks = `failurePolicy Fail.*it answers the API server\n$`
 	sharedAddress.move(webhookAddresses[1])
 	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
@@ -264,7 +267,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	sharedAddress.move(webhookAddresses[0])
 	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: `)
-	// The last segment of the webhook's URL is a secret, which the rotation has replaced.
+	// The last segment of the webhook's URL is a secret path, which the hosts must never log.
 	oldSecret := oldURL[strings.LastIndex(oldURL, "/")+1:]
 	for _, h := range hosts {
 		if strings.Contains(h.Log.String(), oldSecret) {
