@@ -188,10 +188,7 @@ func smugglingCases() []rawRequestCase {
 		{name: "CL with a sign", raw: head + "Content-Length: +0\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "CL below zero", raw: head + "Content-Length: -1\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "CL in hex", raw: head + "Content-Length: 0x2c\r\n\r\n" + inner, wants: refused, method: "POST"},
-		{
-			name: "CL empty", raw: head + "Content-Length:\r\n\r\n" + inner, wants: append(refused, "200 one, 200 admin → one /x, admin /admin"),
-			method: "POST",
-		},
+		{name: "CL empty", raw: head + "Content-Length:\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "TE chunked, identity", raw: head + "Transfer-Encoding: chunked, identity\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
 		{name: "TE identity", raw: head + "Transfer-Encoding: identity\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "TE xchunked", raw: head + "Transfer-Encoding: xchunked\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
