@@ -56,6 +56,27 @@ func Owner(folders ...string) (a Account, ok bool) {
 	return Account{}, false
 }
 
+// ForFolders returns the user to which root must switch before it works in headgate's folders, or false if it should stay root. A switch is
+// needed if the folders belong to another user. That user controls the programs and modules in them, so root must not execute those.
+//
+// unitUser is the user of the systemd unit that normally does the work, or "" if that unit runs as the folders' owner.
+func ForFolders(unitUser string, folders ...string) (target Account, mustSwitch bool) {
+	target, mustSwitch = Owner(folders...)
+	if isPackagedUser := target.Name == Daemon || target.Name == Proxy; isPackagedUser {
+		if unitAccount, found := Find("", unitUser); found {
+			target = unitAccount
+		}
+		return target, mustSwitch
+	}
+	// Switch to any other user only if that user owns all the folders. If the owners differ, only root can use them all.
+	for _, folder := range folders {
+		if owner, isNotRoots := Owner(folder); !isNotRoots || owner.UID != target.UID {
+			return target, false
+		}
+	}
+	return target, mustSwitch
+}
+
 // find returns the first user in etc/passwd that wanted accepts, with the supplementary groups from etc/group.
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
 	// A line of passwd is "name:password:UID:GID:...", and a line of group is "name:password:GID:members".

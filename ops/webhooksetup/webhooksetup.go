@@ -130,8 +130,42 @@ func (c *Cluster) Policy() Policy {
 	return *cmp.Or(c.registration.Webhooks[0].FailurePolicy, new(Ignore))
 }
 
-// Install creates or updates the Secret and the registration. Each write fails if somebody else has changed the object since Open.
-func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []string, policy Policy) error {
+// Installation holds the choices of `headgate webhook install`. An empty Address or Policy keeps the value of an existing registration.
+type Installation struct {
+	Address    string // the host and port at which the API server calls the webhook
+	Policy     Policy
+	Namespaces []string      // the namespaces whose objects are validated; empty for all
+	MaxWait    time.Duration // how long the API server may take to reach the webhook
+}
+
+// InstallAndTest registers the webhook, and checks that the API server can call it. keys are the stored keys, or new ones for a first
+// installation.
+//
+// An unreachable webhook with the failure policy Fail would block changes in the whole cluster. So a new registration or a new address
+// starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
+func (c *Cluster) InstallAndTest(ctx context.Context, keys *webhook.Keys, wanted Installation) (Status, error) {
+	initialPolicy := c.Policy()
+	finalPolicy := cmp.Or(wanted.Policy, initialPolicy)
+	address := cmp.Or(wanted.Address, keys.Address)
+	isUntested := c.secret == nil || address != keys.Address
+	if isUntested || finalPolicy == Ignore {
+		initialPolicy = Ignore
+	}
+	keys.Address = address
+	if err := c.store(ctx, keys, wanted.Namespaces, initialPolicy); err != nil {
+		return Status{}, err
+	}
+	status, err := c.Status(ctx, wanted.MaxWait)
+	isReachable := err == nil && status.Problem == ""
+	if isReachable && finalPolicy == Fail {
+		status.FailurePolicy = finalPolicy
+		err = c.store(ctx, keys, wanted.Namespaces, finalPolicy)
+	}
+	return status, err
+}
+
+// store creates or updates the Secret and the registration. Each write fails if somebody else has changed the object since Open.
+func (c *Cluster) store(ctx context.Context, keys *webhook.Keys, namespaces []string, policy Policy) error {
 	if err := c.storeSecret(ctx, keys); err != nil {
 		return err
 	}

@@ -16,9 +16,6 @@ import (
 	"headgate/component/clusters"
 )
 
-// drainPollInterval is slightly longer than one second, the interval at which nginx's workers report their requests.
-const drainPollInterval = 1200 * time.Millisecond
-
 func newClustersWaitCommand() *cobra.Command {
 	output := cli.TextOutput
 	var timeout, sessionIdle time.Duration
@@ -45,9 +42,8 @@ Exit codes:
 				return cli.UsageError(errors.New("--timeout must be positive, and --session-idle must not be negative: write a time such as 10m"))
 			}
 			path := fmt.Sprintf("/clusters/%s/drain?sessionIdleSeconds=%.0f", url.PathEscape(args[0]), math.Ceil(sessionIdle.Seconds()))
-			drain, err := awaitClusterDrain(cmd, timeout, func() (clusters.Drain, error) {
-				return callAPI[clusters.Drain](cmd, admin.Request{Path: path})
-			})
+			fetch := func() (clusters.Drain, error) { return callAPI[clusters.Drain](cmd, admin.Request{Path: path}) }
+			drain, err := clusters.AwaitDrain(cmd.Context(), timeout, fetch, newDrainProgressPrinter(cmd.ErrOrStderr()))
 			if err != nil {
 				return err
 			}
@@ -60,35 +56,14 @@ Exit codes:
 	return withCallFlags(cmd, &output)
 }
 
-// awaitClusterDrain polls the daemon until the cluster has drained or the timeout has passed, and returns the last response. The
-// cluster must appear drained in two consecutive responses, because one response can miss a request that has just begun.
-func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (clusters.Drain, error)) (clusters.Drain, error) {
-	deadline := time.Now().Add(timeout)
-	// The first response is not printed, because it overstates the traffic. The first call only asks nginx's workers to list their idle
-	// keepalive connections. Until they have done so, a second later, those connections count as busy.
-	last, err := fetch()
-	if err != nil {
-		return last, err
-	}
+// newDrainProgressPrinter returns a function that prints the traffic that is left, unless it is the same as at its previous call.
+func newDrainProgressPrinter(w io.Writer) func(clusters.Drain) {
 	printed := ""
-	for {
-		select {
-		case <-cmd.Context().Done():
-			return last, fmt.Errorf("wait for cluster %s: %w", last.Cluster, cmd.Context().Err())
-		case <-time.After(drainPollInterval):
-		}
-		drain, err := fetch()
-		isConfirmed := drain.Drained && last.Drained
-		hasTimedOut := !drain.Drained && time.Now().After(deadline)
-		if err != nil || isConfirmed || hasTimedOut {
-			return drain, err
-		}
-		left := strings.Join(remainingTraffic(drain), "\n")
-		if left != "" && left != printed {
-			fmt.Fprintln(cmd.ErrOrStderr(), left)
+	return func(drain clusters.Drain) {
+		if left := strings.Join(remainingTraffic(drain), "\n"); left != "" && left != printed {
+			fmt.Fprintln(w, left)
 			printed = left
 		}
-		last = drain
 	}
 }
 

@@ -26,8 +26,7 @@ func vipUnit() unit {
 	return unit{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
 }
 
-// targetAccount returns the user to which root must switch, or false if no switch is needed. A switch is needed if stateDir and
-// runtimeDir belong to another user. That user controls the programs and modules in them, so root must not execute those.
+// targetAccount returns the user to which root must switch before it runs the command, or false if no switch is needed.
 func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwitch bool, err error) {
 	if os.Geteuid() != 0 {
 		return target, false, nil
@@ -36,24 +35,7 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 	if err != nil {
 		return target, false, err
 	}
-	target, mustSwitch = account.Owner(folders...) // skips folders that are root's or missing; mustSwitch is false if none remains
-	switch target.Name {
-	case account.Daemon, account.Proxy:
-		// The owner is one of the users that headgate's package creates. If the unit has a user of its own, as the proxy's unit does, switch to
-		// that user instead. For the other units, u.user is "", so Find finds nobody, and the owner stays the target.
-		const noRootPrefix = "" // Find reads /etc/passwd, and not a copy under another root folder.
-		if unitAccount, found := account.Find(noRootPrefix, u.user); found {
-			target = unitAccount
-		}
-	default:
-		// The owner is some other user. Switch only if that user owns both folders. If the owners differ, only root can use both.
-		for _, folder := range folders {
-			owner, ownedByOther := account.Owner(folder)
-			if !ownedByOther || owner.UID != target.UID {
-				mustSwitch = false
-			}
-		}
-	}
+	target, mustSwitch = account.ForFolders(u.user, folders...)
 	return target, mustSwitch, nil
 }
 

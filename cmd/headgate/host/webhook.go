@@ -106,11 +106,9 @@ controller. install sets Fail only after the webhook has responded.
 	return f.addProbeFlags(cmd, 15*time.Second)
 }
 
-// install registers the webhook. An unreachable webhook with the failure policy Fail would block changes in the whole cluster. A new
-// registration therefore starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
 func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
-	finalPolicy := webhooksetup.Policy(f.policy)
-	if finalPolicy != "" && finalPolicy != webhooksetup.Ignore && finalPolicy != webhooksetup.Fail {
+	policy := webhooksetup.Policy(f.policy)
+	if policy != "" && policy != webhooksetup.Ignore && policy != webhooksetup.Fail {
 		return cli.UsageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
 	}
 	if f.address != "" {
@@ -119,40 +117,23 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 		}
 	}
 	if f.print {
-		return f.printRegistration(cmd, c, cmp.Or(finalPolicy, webhooksetup.Ignore))
+		return f.printRegistration(cmd, c, cmp.Or(policy, webhooksetup.Ignore))
 	}
 	cluster, err := f.connectToCluster(cmd, c)
 	if err != nil {
 		return err
 	}
 	keys, err := cluster.Keys() // the CA, the secret URL path and the address of the existing registration
-	firstInstall := errors.Is(err, webhooksetup.ErrNotInstalled)
-	if firstInstall {
+	if errors.Is(err, webhooksetup.ErrNotInstalled) {
 		if keys, err = f.newKeys(c); err != nil {
 			return err
 		}
 	} else if err != nil {
 		return cli.Failed(err)
 	}
-	// The webhook is first registered with initialPolicy, then tested, and then gets finalPolicy. Both default to the policy of the existing
-	// registration. But a new registration or a new address is untested, and so starts with Ignore.
-	initialPolicy := cluster.Policy()
-	address := cmp.Or(f.address, keys.Address)
-	finalPolicy = cmp.Or(finalPolicy, initialPolicy)
-	isUntested := firstInstall || address != keys.Address
-	if isUntested || finalPolicy == webhooksetup.Ignore {
-		initialPolicy = webhooksetup.Ignore
-	}
-	keys.Address = address
-	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, initialPolicy); err != nil {
-		return cli.Failed(err)
-	}
-	status, err := cluster.Status(cmd.Context(), f.wait) // This is the test: the API server must call the webhook within f.wait.
-	// Switch to Fail only if the test has shown that the API server can reach the webhook.
-	if err == nil && status.Problem == "" && finalPolicy == webhooksetup.Fail {
-		status.FailurePolicy = finalPolicy
-		err = cluster.Install(cmd.Context(), keys, c.Namespaces, finalPolicy)
-	}
+	status, err := cluster.InstallAndTest(cmd.Context(), keys, webhooksetup.Installation{
+		Address: f.address, Policy: policy, Namespaces: c.Namespaces, MaxWait: f.wait,
+	})
 	return f.printStatus(cmd, status, err)
 }
 
