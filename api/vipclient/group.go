@@ -46,5 +46,5 @@ func (g Group) Call(ctx context.Context, host string, request []byte) ([]byte, e
 	if reply.Error == gossip.ErrOlderRelease.Error() {
 		err = gossip.ErrOlderRelease
 	}
-	return reply.Answer, err
+	return reply.Payload, err
 }

@@ -37,7 +37,7 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	}
 	p.throttle.yield() // This process may have real-time priority, so it lets other processes run before it does more work.
 	var response vipclient.RelayResponse
-	response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text)
+	response.Payload, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text)
 	if err != nil {
 		response.Error = err.Error()
 	}

@@ -37,7 +37,7 @@ func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	} else if response.Host != p.host {
 		body, err := json.Marshal(request)
 		if err == nil {
-			response.Answer, err = p.gossip.Query(r.Context(), response.Host, gossip.TopicVIPHolder, body)
+			response.Payload, err = p.gossip.Query(r.Context(), response.Host, gossip.TopicVIPHolder, body)
 		}
 		if err != nil {
 			response.Error = fmt.Sprintf("it belongs to edge host %s, but %v", response.Host, err)
@@ -76,7 +76,7 @@ func (p *Process) handleHolderQuery(ctx context.Context, text []byte) ([]byte, e
 	}
 	code, response, err := socket.Call(ctx, socket.Request{
 		Socket: admin.SocketPath(p.config.RuntimeDir), Method: http.MethodPost, Path: admin.ProgrammedPath,
-		Body: bytes.NewReader(request.Question), Timeout: daemonTimeout, MaxBytes: maxCommandBytes,
+		Body: bytes.NewReader(request.Payload), Timeout: daemonTimeout, MaxBytes: maxCommandBytes,
 	})
 	if err != nil || code != http.StatusOK || len(response) == 0 {
 		return nil, errors.New("its daemon does not answer: see systemctl status headgate there")

@@ -253,7 +253,8 @@ func diagnose(pids []int) stallCause {
 	return hung
 }
 
-// countRunnableThreads is the number of runnable threads; 0 if it is unknown.
+// countRunnableThreads returns the number of runnable threads, or 0 if it is unknown. It reads the file itself, because the library procfs
+// returns only the three load averages from it.
 func countRunnableThreads() int {
 	text, err := os.ReadFile("/proc/loadavg")
 	words := strings.Fields(string(text))

@@ -27,7 +27,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 	for _, sample := range samples.Messages(t, fileOf(gossip.TopicVIPHolder), "request") {
 		// A request to the holder of a virtual IP wraps another message, which must decode too.
 		envelope := samples.Decode[vipclient.HolderRequest](t, sample)
-		samples.Decode[programmed.Request](t, envelope.Question)
+		samples.Decode[programmed.Request](t, envelope.Payload)
 	}
 	for _, sample := range samples.Messages(t, fileOf(gossip.TopicFloatingIPs), "response") {
 		samples.Decode[[]floating.Assignment](t, sample)
