@@ -358,7 +358,9 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 		}
 	}
 	if !m.startupWaitOver {
-		wakeBy(m.startupWaitEnd)
+		// The start-up wait has two timeouts, and can outlast the earlier one: for the members' messages, and for the proxy's health.
+		wakeIfUpcoming(m.startupWaitEnd)
+		wakeIfUpcoming(m.started.Add(healthTimeout))
 	}
 	wakeIfUpcoming(m.stallGraceUntil) // After this process was stalled, it takes no VIP until a grace period ends.
 	// The addresses must be refreshed before they expire.
